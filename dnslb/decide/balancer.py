@@ -508,16 +508,19 @@ class Balancer:
         settled = damper.damped_state
         if word is None and settled == "living" and one.address in out:
             word, spare = "drain", "return"
+        unsure = word is None and settled == "unknown"
         return AddressCandidate(
             one.address,
             priority,
             settled == "living" if word is None else word == "force-up",
-            word is None and settled == "unknown",
+            unsure,
             word == "drain",
             word == "force-down",
             published,
             damper.lived_mono,
             spare if settled == "living" else "",
+            damper.up_after_s(self.lb.policy, now.mono) if unsure and state == "up" else None,
+            unsure and damper.settled is None and not any(map(votes.has_result, one.indexes)),
         )
 
     def _track_resolution(self, one: _Address, votes: VoteCount, standing: frozenset[str]) -> bool:

@@ -353,7 +353,8 @@ class Controller:
                 )
             accepted = validate_command(command, self._command_context(), now)
         except CommandRefused as e:
-            self._log.log("refused", f"{command.kind} by {command.by} was refused: {e}", now)
+            text = f'the command "{command.kind}" from {command.by} was refused: {e}'
+            self._log.log("refused", text, now)
             self._actions.append(RespondToCommand(event.ticket, False, str(e)))
             return
         if accepted.changes or accepted.forget:
@@ -370,9 +371,11 @@ class Controller:
         if not answer.ok:
             kind = "unconfirmed" if result.uncertain else "refused"
             words = " ".join((command.kind, *command.subjects))
-            self._log.log(kind, f"{words} by {command.by} was {kind}: {answer.sentence}", now)
+            outcome = "may not have been saved" if result.uncertain else "failed and had no effect"
+            text = f'the command "{words}" from {command.by} {outcome}: {result.error}'
+            self._log.log(kind, text, now)
             return
-        text = f"{command.kind} by {command.by}: {accepted.sentence}"
+        text = f"command from {command.by}: {accepted.sentence}"
         self._log.log("command", text, now, reason=command.reason, by=command.by)
         if accepted.reread:
             self._zones.reread(accepted.reread)

@@ -44,8 +44,12 @@ def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
         return intern(f"{seen.ups} of {total} agents report up")
     if seen.state == "down":
         text = f"{seen.downs} of {total} agents report down" if total > 1 else "health check failed"
-        message = vote_details.why_down(index)
+        message = str(vote_details.why_down(index) or "")
+        if "(" in message:  # Avoid nested parentheses.
+            return f"{text}: {message}"
         return f"{text} ({message})" if message else text
+    if not (seen.ups or seen.downs) and (reason := vote_details.why_inconclusive(index)):
+        return f"{NO_MAJORITY} the check was inconclusive: {reason.detail}"
     if total == 1:
         return f"{NO_MAJORITY} the agent has no usable check result"
     return (
@@ -123,24 +127,45 @@ def _override_reason(override: Override, reason: str) -> str:
 
 
 def describe_pause(pause: Pause) -> str:
-    """Describe the pause that delays a change.
-
-    The text has no parentheses, because it is usually shown in them.
-    """
+    """Describe a pause, e.g. ``paused by kim, reason "audit"``."""
     return f"paused by {pause.by}" + (f', reason "{pause.reason}"' if pause.reason else "")
 
 
-def prefix_with_overrides(orders: Mapping[str, str], changed: int, why: str) -> str:
+def describe_paused_change(pause: Pause) -> str:
+    """Say why a change waits during a pause. The text is shown in parentheses after the change."""
+    return f"waiting, because updates are paused by {pause.by}"
+
+
+def name_part_of_change(part: Sequence[str], added: Sequence[str], withdrawn: Sequence[str]) -> str:
+    """Return a subject and verb for some addresses of a change, e.g. ``the added address is``.
+
+    The change's description already lists its addresses, so they are repeated only if necessary.
+    """
+    noun = "address is" if len(part) == 1 else "addresses are"
+    for verb, these, others in (("added", added, withdrawn), ("withdrawn", withdrawn, added)):
+        if set(part) == set(these):
+            if not others:
+                return "it is" if len(part) == 1 else "they are"
+            return f"the {verb} {noun}"
+    return f"{join_limited(part, _ADDRESSES_SHOWN)} {is_or_are(part)}"
+
+
+def prefix_with_overrides(
+    orders: Mapping[str, str], added: Sequence[str], withdrawn: Sequence[str], why: str
+) -> str:
     """Prefix the reason ``why`` with the overrides that caused a change, each listed once.
 
-    ``orders`` maps addresses to descriptions of their overrides. The addresses are named unless all
-    ``changed`` addresses have the same override.
+    ``orders`` maps addresses to descriptions of their overrides. The text says which addresses an
+    override applies to, unless it applies to all that change.
     """
     addresses: dict[str, list[str]] = {}
     for address, text in orders.items():
         addresses.setdefault(text, []).append(address)
-    shared = len(addresses) == 1 and len(orders) == changed
-    told = [text if shared else f"{join_limited(of, 3)} {text}" for text, of in addresses.items()]
+    shared = len(addresses) == 1 and len(orders) == len(added) + len(withdrawn)
+    told = [
+        text if shared else f"{name_part_of_change(of, added, withdrawn)} {text}"
+        for text, of in addresses.items()
+    ]
     more = len(told) - _OVERRIDES_SHOWN
     return "; ".join(
         [*told[:_OVERRIDES_SHOWN], *([plural(more, "more override")] if more > 0 else []), why]
@@ -197,8 +222,7 @@ def describe_lag(lag: ServerLag) -> str:
             f"server {since}"
         )
     why = (
-        ". This server may be serving a different view: its response matches what the primary "
-        "returns to queries without the TSIG key"
+        ", as the primary does without the TSIG key, so it may be serving a different view"
         if lag.other_view
         else ""
     )
@@ -208,7 +232,8 @@ def describe_lag(lag: ServerLag) -> str:
             why = f", although it has the same serial ({newest}) as {at}"
         else:
             why = f" and has serial {answers}, while {at} has {newest}"
-    return f"{lag.server} {lag.sentence}{why}; out of date for {names} {since}"
+    others = f"; the affected records are {names}" if lag.count > 1 else ""
+    return f"{lag.server} has been out of date {since}: it {lag.sentence}{why}{others}"
 
 
 def lag_next_step(lag: ServerLag, provider: str) -> str:
@@ -217,7 +242,7 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
         return "allow DNS over TCP (port 53) through the firewall; large responses need it"
     if lag.rcode == _RCODE_KEY_REFUSED:
         return (
-            "make sure that server has the TSIG key from --bind-key-file, and that its clock "
+            "make sure that server has the TSIG key from bind-key-file, and that its clock "
             "matches this host's"
         )
     if lag.rcode == "SERVFAIL":
@@ -225,36 +250,36 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
     if lag.rcode and provider == "file" and lag.is_here:
         return (
             "reload the zone file on that server; if the zone is served by other servers "
-            "instead, list them in --verify-servers"
+            "instead, list them in verify-servers"
         )
     if lag.rcode:
         return (
             "allow that server to answer this host's queries for the zone. If it should not "
             "serve the zone, remove it from the NS records. To skip it, list only the other "
-            "servers in --verify-servers"
+            "servers in verify-servers"
         )
     if lag.silent:
         return (
             "check that server and the network path to it; to skip it, list only the other "
-            "servers in --verify-servers"
+            "servers in verify-servers"
         )
     if lag.other_view:
         return (
             "if that server uses views, configure it to select the view by TSIG key, as the "
             "primary does. Otherwise, check zone transfers to it (NOTIFY, TSIG, its log). To "
-            "skip it, list only the other servers in --verify-servers"
+            "skip it, list only the other servers in verify-servers"
         )
     behind = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
     if provider == "file" and lag.is_here:
         if behind > 0:
             return (
-                "reload the zone on that server, and make sure --file-reload-command reloads "
+                "reload the zone on that server, and make sure file-reload-command reloads "
                 "it after each change. If the records are still out of date, check that the "
                 "server reads the file that dnslb writes"
             )
         return (
             "check which zone file and which view that server uses; to skip it, list only the "
-            "other servers in --verify-servers"
+            "other servers in verify-servers"
         )
     if lag.serials is not None and behind == 0:
         if provider == "bind":  # BIND increments the serial itself.
@@ -286,7 +311,7 @@ def provide_zone_step(name: str, provider: str | None) -> str:
     """Return how to make the zone of ``name`` available at the provider."""
     if provider == "bind":
         return (
-            "check that --bind-server is the zone's primary, that the zone exists there, and "
+            "check that bind-server is the zone's primary, that the zone exists there, and "
             "that the TSIG key selects the right view"
         )
     if provider == "cloudflare":
@@ -303,8 +328,8 @@ def provide_zone_step(name: str, provider: str | None) -> str:
     above = name.partition(".")[2]
     zone = above if "." in above else name
     return (
-        f"put its zone file in the --file-dir directory as {zone}.zone or db.{zone}, or list "
-        "the file in --file-zones"
+        f"put its zone file in the file-dir directory as {zone}.zone or db.{zone}, or list "
+        "the file in file-zones"
     )
 
 

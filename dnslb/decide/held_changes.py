@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 
 from dnslb.decide import explanations
 from dnslb.decide.record_diff import RRsetDifference, explain_difference
-from dnslb.decide.withdrawal_guard import HoldEpisode, failback_id, held_change_id
+from dnslb.decide.withdrawal_guard import HoldEpisode, Limit, failback_id, held_change_id
 from dnslb.model.cname import CNAME
 from dnslb.model.current_time import Now
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
@@ -135,9 +135,11 @@ def held_for_withdrawal_limit(
 ) -> HeldChange:
     """Build the held change for the addresses in ``kept``, which exceed the withdrawal limit."""
     id_ = held_change_id("withdrawal", zone, d.key, kept, episode.number)
+    addresses = sorted(kept)
     sentence = (
-        f"withdrawing {explanations.join_limited(sorted(kept))} from {d.key} exceeds the "
-        f"withdrawal limit and needs approval; {explain_difference(d)}"
+        f"withdrawing {explanations.join_limited(addresses)} from {d.key} exceeds the "
+        f"{_describe_limit(episode.limit)} and needs approval; "
+        f"{explain_difference(d, (), addresses)}"
     )
     before, after = kept.union(d.wanted), set(d.wanted) - kept
     if d.key.rtype == CNAME:
@@ -146,6 +148,15 @@ def held_for_withdrawal_limit(
     return _build_held_change(
         "withdrawal", id_, zone, d.key, before, after, d.ttl, kept, sentence, since_wall
     )
+
+
+def _describe_limit(limit: Limit | None) -> str:
+    """Name the withdrawal limit, with its numbers unless the hold predates this leader."""
+    if limit is None:
+        return "withdrawal limit"
+    of = "all addresses" if limit.is_global else "this name's addresses"
+    per = "minute" if limit.window_s == 60 else f"{limit.window_s:g} s"
+    return f"withdrawal limit ({limit.share * 100:g}% of {of} per {per})"
 
 
 def held_for_failback(

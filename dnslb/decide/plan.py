@@ -539,7 +539,7 @@ class Planner:
             )
             pause = inputs.find_pause(zone.name, d.balancer.lb.name)
             if pause is not None:
-                out.waiting.append((change, explanations.describe_pause(pause)))
+                out.waiting.append((change, explanations.describe_paused_change(pause)))
             else:
                 out.changes.append(change)
 
@@ -562,7 +562,7 @@ class Planner:
                 if pause is None:
                     out.changes.append(change)
                 elif cause == "drift":
-                    out.waiting.append((change, explanations.describe_pause(pause)))
+                    out.waiting.append((change, explanations.describe_paused_change(pause)))
                 else:
                     # Updates of this name are paused, so try the next name for the test write. Do
                     # not list the test write as waiting, because nothing depends on it.
@@ -595,7 +595,7 @@ class Planner:
                     if pause is None:
                         out.changes.append(change)
                     else:
-                        out.waiting.append((change, explanations.describe_pause(pause)))
+                        out.waiting.append((change, explanations.describe_paused_change(pause)))
 
 
 def _forget_other_record_types(

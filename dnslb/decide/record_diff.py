@@ -206,24 +206,25 @@ def to_change(
     return Change(d.key, d.existing, after, text, d.cause, empties_because)
 
 
-def explain_difference(d: RRsetDifference) -> str:
-    """Explain a difference: an external edit, a removed address, or the health decision."""
+def explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+    """Explain part of a difference: an external edit, a removed address, or the health decision."""
     if d.relation == "drifted":
         return "reverting a change made outside dnslb"
     known = set(d.balancer.lb.addresses) | set(d.balancer.lb.policy.fallback)
-    if gone := sorted(d.withdrawn - known):
+    if gone := sorted(d.withdrawn.intersection(withdrawn) - known):
         # Avoid "no longer": an address that was added outside dnslb was never configured.
         where = (
             "among the discovered endpoints" if d.balancer.lb.sources else "in the configuration"
         )
-        text = f"{explanations.join_limited(gone)} {explanations.is_or_are(gone)} not {where}"
-        return f"{text}; {d.balancer.desired.sentence}"
+        text = f"{explanations.name_part_of_change(gone, added, withdrawn)} not {where}"
+        explains_all = len(gone) == len(added) + len(withdrawn)
+        return text if explains_all else f"{text}; {d.balancer.desired.sentence}"
     return d.balancer.desired.sentence
 
 
 def _explain_change(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
     """Explain why these addresses change, including any override that caused it."""
-    text = explain_difference(d)
+    text = explain_difference(d, added, withdrawn)
     if d.relation == "drifted":
         return text
     if d.existing is not None and not added and not withdrawn:
@@ -232,7 +233,7 @@ def _explain_change(d: RRsetDifference, added: Sequence[str], withdrawn: Sequenc
         a: d.balancer.describe_causing_override(a, adds=a in added) for a in (*added, *withdrawn)
     }
     orders = {address: order for address, order in told.items() if order is not None}
-    return explanations.prefix_with_overrides(orders, len(told), text) if orders else text
+    return explanations.prefix_with_overrides(orders, added, withdrawn, text) if orders else text
 
 
 def _reason_to_delete(d: RRsetDifference, others_live: bool) -> str | None:

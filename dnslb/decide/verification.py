@@ -46,6 +46,8 @@ class PropagationTracker:
         self._journal = journal
         self._settings = Settings()
         self._expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
+        # The id of the plan of each zone's latest test write.
+        self._test_writes: dict[str, str] = {}
         self._revisions: dict[str, int] = {}
         # The zones whose expected records changed since they were last sent to the verifier.
         self._changed: set[str] = set()
@@ -85,6 +87,10 @@ class PropagationTracker:
                     key, zone.rrsets.get(key), plan_id, now.mono, now.wall
                 )
         self._changed.add(zone.name)
+
+    def note_test_write(self, zone: str, plan_id: str) -> None:
+        """Record that a plan only tested whether the name servers load the zone file."""
+        self._test_writes[zone] = plan_id
 
     def confirm_proxied(
         self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now
@@ -150,6 +156,7 @@ class PropagationTracker:
                 continue
             del self._expected[name]
             self._revisions.pop(name, None)
+            self._test_writes.pop(name, None)
             self._watched.discard(name)
             zone = zones.get(name)
             if zone is not None and name in told:
@@ -232,7 +239,7 @@ class PropagationTracker:
         for seen in published:
             del expected[seen.expected.key]
             if seen.expected.plan_id is not None:
-                self._log_published(seen, now)
+                self._log_published(zone.name, seen, now)
         self._log_overdue(zone, sighting.lagging, now)
         zone.lagging, zone.unasked = sighting.lagging, sighting.unasked
         zone.not_serving = sighting.not_serving
@@ -240,8 +247,10 @@ class PropagationTracker:
         zone.silent = sighting.silent
         return [seen.expected for seen in published]
 
-    def _log_published(self, seen: ConfirmedRRset, now: Now) -> None:
+    def _log_published(self, zone: str, seen: ConfirmedRRset, now: Now) -> None:
         self._journal.count("published")
+        if seen.expected.plan_id == self._test_writes.get(zone):
+            return  # The records are unchanged, so seeing them does not show that the test passed.
         text = (
             f"{seen.expected.key}: verified on all queried name servers after {seen.took_s:.2f} s"
         )

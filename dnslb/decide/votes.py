@@ -168,6 +168,14 @@ class VoteDetails(NamedTuple):
                 return reason
         return None
 
+    def why_inconclusive(self, index: int) -> Reason | None:
+        """Return the first reason that an agent gives for being unable to check this monitor."""
+        for votes, report in self.fresh:
+            reason = _reason(report, self.monitors, index) if votes[index] == UNKNOWN else None
+            if reason is not None and reason.kind == "not-checked":
+                return reason
+        return None
+
 
 class AgentTracker:
     """Keeps the latest report of each configured agent, and decides whose votes count.
@@ -247,14 +255,20 @@ class AgentTracker:
         return True
 
     def _note_changed_reasons(self, before: Report | None, report: Report) -> None:
-        """Record the monitors that are still down, but with a different failure reason."""
-        if before is None or before.reasons == report.reasons:
+        """Record the monitors that are still down or unknown, but for a different reason."""
+        if before is None or before.monitors is not report.monitors:
+            # The vote counts reveal every change here, except that a check is inconclusive.
+            self._reason_changed.update(
+                report.monitors.monitors[index]
+                for index, reason in report.reasons.items()
+                if reason.kind == "not-checked"
+            )
             return
-        if before.monitors is not report.monitors:
-            return  # A new monitor list causes a full recount anyway.
+        if before.reasons == report.reasons:
+            return
         for index, reason in report.reasons.items():
             earlier = before.reasons.get(index)
-            if earlier == reason or not report.votes[index] == before.votes[index] == DOWN:
+            if earlier == reason or not report.votes[index] == before.votes[index] != UP:
                 continue
             if earlier is None or _without_ports(earlier) != _without_ports(reason):
                 self._reason_changed.add(report.monitors.monitors[index])
@@ -533,6 +547,10 @@ class VoteCount:
 
     def verdict(self, index: int) -> Verdict:
         return _verdict(self.states[index], self.ups[index], self.downs[index], self.agents)
+
+    def has_result(self, index: int) -> bool:
+        """Return whether any agent reports a result for this monitor, even an inconclusive one."""
+        return bool(self.ups[index] or self.downs[index] or self.details.why_inconclusive(index))
 
     def changed_since(self, older: VoteCount) -> Iterable[int]:
         """Return the indexes of the monitors whose vote counts differ from those in ``older``.

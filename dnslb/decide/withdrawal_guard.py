@@ -154,6 +154,15 @@ class _LimitWindow:
         return True
 
 
+class Limit(NamedTuple):
+    """One withdrawal limit: ``share`` of the addresses within ``window_s`` seconds."""
+
+    share: float
+    window_s: float
+    is_global: bool
+    """Whether the share is of all published addresses, rather than of one load balancer's."""
+
+
 @dataclass(slots=True)
 class HoldEpisode:
     """The held withdrawals of one RRset, from the first hold until none is left."""
@@ -162,6 +171,8 @@ class HoldEpisode:
     """A sequence number that is part of the held change's id, so approvals cannot be reused."""
     since_mono: float
     addresses: set[str]
+    limit: Limit | None = None
+    """The limit that began the hold. It is only for messages, and is not stored."""
 
 
 class WithdrawalGuard:
@@ -302,11 +313,24 @@ class WithdrawalGuard:
         if kept:
             if episode is None:
                 self._count += 1
-                episode = self._episodes[w.key] = HoldEpisode(self._count, now.mono, set())
+                episode = self._episodes[w.key] = HoldEpisode(
+                    self._count, now.mono, set(), self._reached_limit(w, published, settings)
+                )
             if not episode.addresses.issuperset(kept):
                 episode.addresses |= kept
                 self._version += 1
         return frozenset(kept)
+
+    def _reached_limit(
+        self, w: Withdrawal, published: Mapping[str, int], settings: GuardSettings
+    ) -> Limit:
+        """Return the limit that has just prevented a withdrawal."""
+        spent, base = 0, published.get(w.lb, 0)
+        if window := self._window:
+            spent, base = window.spent[w.lb], window.base.get(w.lb, base)
+        if w.share < 1 and spent >= share_of(w.share, base):
+            return Limit(w.share, settings.window_s, is_global=False)
+        return Limit(settings.max_withdraw_total, settings.window_s, is_global=True)
 
     def _try_count_withdrawal(
         self,

@@ -679,7 +679,8 @@ class WriteDispatcher:
             zone.record_receipt(plan, result, now)
             self._mark_written_names_in_sync(plan, zone)
             self.verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
-        self.history.record_applied(plan, now)
+        if any(view.is_test_write for view in self.history.record_applied(plan, now)):
+            self.verification.note_test_write(plan.zone, plan.id)
         self._remember_written(plan, result, set() if zone is None else zone.keys_in_flight())
         changed = {change.key for change in plan.changes}
         for id_, (key, addresses) in approvals.items():

@@ -232,10 +232,11 @@ def test_command_that_is_not_stored_is_not_logged_as_done(
     world.uncertain = uncertain
     answer = world.command(kind, subject)
     assert not answer.ok
+    command = f'the command "{kind} {subject}" from kim'
     assert [entry for entry in world.log if entry[0] != "state-store"] == [
-        ("unconfirmed", f"{kind} {subject} by kim was unconfirmed: {answer.sentence}")
+        ("unconfirmed", f"{command} may not have been saved: the disk is full")
         if uncertain
-        else ("refused", f"{kind} {subject} by kim was refused: {answer.sentence}")
+        else ("refused", f"{command} failed and had no effect: the disk is full")
     ]
 
 

@@ -51,7 +51,7 @@ def test_only_the_drained_address_is_attributed_to_the_override() -> None:
     assert world.command("drain", A).ok
     assert world.command("resume").ok
     assert last(world) == (
-        f'withdraws {A}, {B}: {A} drained by kim (reason "test"); '
+        f'withdraws {A}, {B}: {A} is drained by kim (reason "test"); '
         "1 of 3 addresses healthy, 1 drained"
     )
 
@@ -60,9 +60,12 @@ def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
     order = explanations.describe_override_briefly(Override(WWW, A, "drain", "x" * 200, "kim", 0.0))
     assert order == f'drained by kim (reason "{"x" * 99}…")'
     many = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
-    assert explanations.prefix_with_overrides(many, 6, "why") == (
-        "192.0.2.1 drained by kim: 1; 192.0.2.2 drained by kim: 2; 192.0.2.3 drained by kim: 3; "
-        "3 more overrides; why"
+    assert explanations.prefix_with_overrides(many, [], list(many), "why") == (
+        "192.0.2.1 is drained by kim: 1; 192.0.2.2 is drained by kim: 2; "
+        "192.0.2.3 is drained by kim: 3; 3 more overrides; why"
     )
-    assert explanations.prefix_with_overrides({A: "o", B: "o"}, 2, "why") == "o; why"
-    assert explanations.prefix_with_overrides({A: "o"}, 2, "why") == f"{A} o; why"
+    assert explanations.prefix_with_overrides({A: "o", B: "o"}, [], [A, B], "why") == "o; why"
+    assert explanations.prefix_with_overrides({A: "o"}, [], [A, B], "why") == f"{A} is o; why"
+    assert explanations.prefix_with_overrides({A: "o"}, [B], [A], "why") == (
+        "the withdrawn address is o; why"
+    )

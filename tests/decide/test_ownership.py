@@ -201,7 +201,8 @@ def test_change_reason_calls_an_adopted_foreign_address_not_configured() -> None
     world.start()
     world.vote_all("up")
     world.wait(5)
-    assert f"{FOREIGN} is not in the configuration" in world.applied[-1].changes[0].reason
+    reason = world.applied[-1].changes[0].reason
+    assert f"withdraws {FOREIGN}: the withdrawn address is not in the configuration" in reason
 
 
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:

@@ -229,8 +229,8 @@ def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
     (row,) = world.status.attention
     assert (row.severity, row.kind, row.subject) == ("warning", "not-published", f"{ZONE} at ns2")
     assert row.sentence == (
-        "zone example.org: ns2 answers 192.0.2.9 for it; out of date for www.example.org A "
-        "since 2023-11-14T22:13:20Z"
+        "zone example.org: ns2 has been out of date since 2023-11-14T22:13:20Z: it answers "
+        "192.0.2.9 for it"
     )
     see(world, KEY)
     assert world.kinds() == []

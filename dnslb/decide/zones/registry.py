@@ -601,6 +601,10 @@ class ZoneRegistry:
             if (blocker := zone.blockers.get(RRsetKey(name, CNAME))) and blocker.is_conflict:
                 return "it cannot hold a CNAME"
         if name in zone.cnames:
+            is_blocked = any((name, rtype) in zone.blockers for rtype in ADDRESS_RTYPES)
+            if is_blocked and (name, CNAME) not in zone.rrsets:
+                # The record may have a provider-specific type, such as ALIAS or LUA.
+                return "it has a record that cannot coexist with address records"
             return f"it is a CNAME to {zone.cnames[name]}"
         return ""
 
