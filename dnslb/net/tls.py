@@ -427,14 +427,14 @@ class TlsListener(trio.abc.Listener["trio.SSLStream[trio.SocketStream]"]):
 # Messages by OpenSSL reason code (sslerr.h), for local errors and for alerts from the peer.
 _ERROR_MESSAGES = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the peer presented no certificate",
-    "TLSV1_ALERT_UNKNOWN_CA": "the peer rejected our certificate (unknown CA)",
+    "TLSV1_ALERT_UNKNOWN_CA": "the peer rejected our certificate, because it does not trust our CA",
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the peer requires a certificate, but we presented none",
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the peer rejected our certificate (expired)",
-    "SSLV3_ALERT_CERTIFICATE_REVOKED": "the peer rejected our certificate (revoked)",
-    "SSLV3_ALERT_BAD_CERTIFICATE": "the peer rejected our certificate (bad certificate)",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the peer rejected our certificate as expired",
+    "SSLV3_ALERT_CERTIFICATE_REVOKED": "the peer rejected our certificate as revoked",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "the peer rejected our certificate as invalid",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the peer rejected our certificate",
-    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "the peer rejected our certificate (unsupported type)",
-    "TLSV1_ALERT_ACCESS_DENIED": "the peer rejected our certificate (access denied)",
+    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "the peer rejected our certificate as unsupported",
+    "TLSV1_ALERT_ACCESS_DENIED": "the peer rejected our certificate and denied access",
     "TLSV1_ALERT_DECRYPT_ERROR": "the peer could not verify our signature",
     "SSLV3_ALERT_HANDSHAKE_FAILURE": "the peer accepted none of our TLS settings",
     "TLSV1_ALERT_PROTOCOL_VERSION": "the peer does not support our TLS versions",
@@ -461,20 +461,20 @@ _REJECTIONS = frozenset(
 
 # Reasons for rejecting the peer's certificate, by X509_V_ERR_* code (x509_vfy.h).
 _VERIFY_MESSAGES = {
-    2: "its issuer is not in our CA file",
-    3: "our revocation list (CRL) is not from the CA that issued the certificate",
-    12: "our revocation list (CRL) has expired",
+    2: "its issuer is not a trusted CA",
+    3: "our revocation list is not from the CA that issued the certificate",
+    12: "our revocation list has expired",
 }
 # The remaining reasons, each of which completes "the certificate ...".
 _CERTIFICATE_FAULTS = {
-    9: "is not valid yet (is a clock wrong?)",
+    9: "is not valid yet; check the clocks",
     10: "has expired",
-    18: "is self-signed, not issued by our CA",
+    18: "is self-signed and not trusted",
     19: "comes from an unknown CA",
     20: "comes from an unknown CA",
     21: "comes from an unknown CA",
     23: "has been revoked",
-    26: "is not valid for this purpose (TLS client or server authentication)",
+    26: "is not valid for this purpose; check its extended key usage",
     62: "is for another host name",
     64: "is for another address",
 }
@@ -492,9 +492,25 @@ def is_hang_up(error: ssl.SSLError) -> bool:
 
 def describe_verify_error(error: ssl.SSLCertVerificationError) -> str:
     """Return why the peer's certificate was rejected."""
-    if fault := _CERTIFICATE_FAULTS.get(error.verify_code):
+    if fault := _certificate_fault(error):
         return f"it {fault}"
     return _VERIFY_MESSAGES.get(error.verify_code, error.verify_message)
+
+
+def _certificate_fault(error: ssl.SSLCertVerificationError) -> str | None:
+    # Python reveals the name or address that it expected only in this message.
+    _, found, expected = (error.verify_message or "").partition("certificate is not valid for ")
+    if found and (name := expected.strip("'.")):
+        return f"is not valid for {name}"
+    return _CERTIFICATE_FAULTS.get(error.verify_code)
+
+
+def tls_cause(error: BaseException) -> ssl.SSLError | None:
+    """Return the TLS error that ``error`` is or was caused by, if any."""
+    cause: BaseException | None = error
+    while cause is not None and not isinstance(cause, ssl.SSLError):
+        cause = cause.__cause__ or cause.__context__
+    return cause
 
 
 def describe_handshake_error(error: BaseException, peer: str = "peer") -> str:
@@ -505,14 +521,11 @@ def describe_handshake_error(error: BaseException, peer: str = "peer") -> str:
     `describe_early_disconnect`. ``peer`` names the owner of a rejected certificate, such as
     "server".
     """
-    cause: BaseException | None = error
-    while cause is not None and not isinstance(cause, ssl.SSLError):
-        cause = cause.__cause__ or cause.__context__
+    cause = tls_cause(error)
     if cause is None:
         return "the peer closed the connection during the TLS handshake"
     if isinstance(cause, ssl.SSLCertVerificationError):
-        fault = _CERTIFICATE_FAULTS.get(cause.verify_code)
-        fault = fault or f"was rejected ({describe_verify_error(cause)})"
+        fault = _certificate_fault(cause) or f"was rejected: {describe_verify_error(cause)}"
         return f"the {peer}'s certificate {fault}"
     if is_hang_up(cause):
         return "the peer closed the connection during the TLS handshake"

@@ -6,7 +6,6 @@ Credentials are sent only over TLS or to loopback, and are redacted from errors 
 from __future__ import annotations
 
 import random
-import ssl
 from collections.abc import Callable, Mapping
 from ipaddress import ip_address
 from typing import Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
@@ -26,7 +25,7 @@ from dnslb.errors import (
 from dnslb.net.clock import Clock
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import proxy_for
-from dnslb.net.tls import TlsFiles, client_context
+from dnslb.net.tls import TlsFiles, client_context, tls_cause
 from dnslb.providers.call_budget import CallBudget
 from dnslb.providers.http_dump import Dump, HttpDumpFormatter, escape_unprintable
 from dnslb.providers.redaction import Scrubber
@@ -338,7 +337,7 @@ class HttpApi:
             )
             if hung_up and self._hang_up_advice:
                 why += f"; {self._hang_up_advice}"
-            elif not (error.sent or error.by_proxy or _is_tls_failure(error)):
+            elif not (error.sent or error.by_proxy or tls_cause(error)):
                 why += self._url_advice
             raise ProviderTemporary(
                 f"request to {self._description} failed while {what}: {why}"
@@ -395,12 +394,6 @@ class HttpApi:
         if writes:
             return OutcomeUnknown(f"{said}; the outcome is unknown")
         return ProviderTemporary(f"{said}; will retry", _retry_after_s(answer))
-
-
-def _is_tls_failure(error: BaseException | None) -> bool:
-    while error is not None and not isinstance(error, ssl.SSLError):
-        error = error.__cause__
-    return error is not None
 
 
 def _retry_after_s(answer: ClientResponse) -> float | None:

@@ -103,7 +103,7 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
     other = upstream(f"https://other.example.org:{port}/")
     with pytest.raises(UpstreamError) as failed:
         await other.fetch()
-    refused = "the server's certificate is for another host name"
+    refused = "the server's certificate is not valid for other.example.org"
     assert str(failed.value) == f"{other.name}: {refused}"
     await one.aclose()
     await other.aclose()

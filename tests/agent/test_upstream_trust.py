@@ -43,7 +43,7 @@ async def test_server_certificate_for_another_address_is_rejected(
     healthd = GoHealthd(authorities.authority.issue("192.0.2.1", name="elsewhere"), [])
     await nursery.start(healthd.serve)
     sentence, _ = await fails(authorities.upstream(healthd.url))
-    assert sentence == "the server's certificate is for another address"
+    assert sentence == "the server's certificate is not valid for 127.0.0.1"
 
 
 def no_certificate(stage: Stage) -> TlsFiles:
@@ -63,8 +63,11 @@ def expired_certificate(stage: Stage) -> TlsFiles:
     ("files", "pattern"),
     [
         (no_certificate, "the peer requires a certificate|the peer accepted none of"),
-        (foreign_certificate, r"the peer rejected our certificate \(unknown CA\)"),
-        (expired_certificate, r"the peer rejected our certificate \(expired\)"),
+        (
+            foreign_certificate,
+            r"the peer rejected our certificate, because it does not trust our CA",
+        ),
+        (expired_certificate, r"the peer rejected our certificate as expired"),
     ],
 )
 async def test_rejection_of_client_certificate_is_reported(
@@ -114,8 +117,11 @@ def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
             no_certificate,
             "the peer (requires a certificate, but we presented none|accepted none of .*)",
         ),
-        (foreign_certificate, r"the peer rejected our certificate \(unknown CA\)"),
-        (expired_certificate, r"the peer rejected our certificate \(expired\)"),
+        (
+            foreign_certificate,
+            r"the peer rejected our certificate, because it does not trust our CA",
+        ),
+        (expired_certificate, r"the peer rejected our certificate as expired"),
     ],
 )
 async def test_certificate_rejection_includes_reason_sent_by_server(

@@ -147,7 +147,7 @@ async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
     for client, why in (
         (replace(made_at(foreign, "a", now), ca=ours / "ca.crt"), "comes from an unknown CA"),
         (made_at(ours, "b", now - 5 * DAY_S), "has expired"),
-        (made_at(ours, "c", now + 2 * DAY_S), "is not valid yet (is a clock wrong?)"),
+        (made_at(ours, "c", now + 2 * DAY_S), "is not valid yet; check the clocks"),
     ):
         _, told, theirs = await meet(server_context(server), client_context(client))
         assert told == f"the peer's certificate {why}"
@@ -161,7 +161,7 @@ async def test_a_host_that_was_not_named_is_refused(pki: Path) -> None:
     issue("fra-1", *MEMBER)
     files = tls_files(pki, "fra-1")
     _, _, theirs = await meet(server_context(files), client_context(files), "localhost")
-    assert theirs == "the peer's certificate is for another host name"
+    assert theirs == "the peer's certificate is not valid for localhost"
 
 
 # --------------------------------------------------------------------------------------- files

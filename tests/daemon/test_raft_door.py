@@ -169,7 +169,7 @@ async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
             with pytest.raises(trio.BrokenResourceError) as broken:
                 await stream.receive_some()
             assert describe_handshake_error(broken.value) == (
-                "the peer rejected our certificate (unknown CA)"
+                "the peer rejected our certificate, because it does not trust our CA"
             )
             await trio.aclose_forcefully(stream)
     assert house.counters.refused[("raft", "handshake_failed")] == 3
@@ -252,7 +252,7 @@ async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_p
     [
         ("a", "member", ("127.0.0.1",), "b", "is for member 'a', not for 'b'"),
         ("c", "viewer", (), "c", "it is not valid for this purpose"),
-        ("d", "member", ("192.0.2.1",), "d", "it is for another address"),
+        ("d", "member", ("192.0.2.1",), "d", "it is not valid for 127.0.0.1"),
     ],
 )
 async def test_certificate_that_peers_would_reject_fails_startup(

@@ -260,12 +260,12 @@ async def test_rejected_tls_client_receives_the_reason(
         (
             TlsFiles(ca=trusting.ca, cert=foreign.cert, key=foreign.key),
             "the client's certificate comes from an unknown CA",
-            "the peer rejected our certificate (unknown CA)",
+            "the peer rejected our certificate, because it does not trust our CA",
         ),
         (
             authority.issue("old", "x", not_after=PAST),
             "the client's certificate has expired",
-            "the peer rejected our certificate (expired)",
+            "the peer rejected our certificate as expired",
         ),
         (
             TlsFiles(ca=trusting.ca),

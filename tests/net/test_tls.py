@@ -97,7 +97,7 @@ async def test_invalid_server_certificate_is_rejected_with_reason(
     client = client_context(authority.issue("agent1", "agent1.example.org"))
     foreign = Authority.make(tmp_path / "foreign").issue("server", HOST)
     for files, sentence in (
-        (authority.issue("other", "other.example.org"), "is for another host name"),
+        (authority.issue("other", "other.example.org"), f"is not valid for {HOST}"),
         (authority.issue("old", HOST, not_after=PAST), "has expired"),
         (foreign, "comes from an unknown CA"),
     ):
@@ -109,7 +109,7 @@ async def test_certificate_for_another_ip_address_is_rejected(authority: Authori
     client = client_context(authority.issue("agent1", "agent1.example.org"))
     server = server_context(authority.issue("server", HOST))
     _peer, _ours, theirs = await meet(server, client, "192.0.2.1")
-    assert theirs == "the peer's certificate is for another address"
+    assert theirs == "the peer's certificate is not valid for 192.0.2.1"
 
 
 async def test_revoked_client_certificate_is_rejected(

@@ -45,8 +45,8 @@ def test_own_certificate_that_peers_would_reject_raises_error(
     good = authority.issue("fra-1", HOST)
     foreign = Authority.make(tmp_path / "foreign").issue("fra-1", HOST)
     for files, host, why in (
-        (good, "fra-9.example.org", "it is for another host name"),
-        (good, "192.0.2.1", "it is for another address"),
+        (good, "fra-9.example.org", "it is not valid for fra-9.example.org"),
+        (good, "192.0.2.1", "it is not valid for 192.0.2.1"),
         (replace(foreign, ca=good.ca), HOST, "it is not signed by"),
         (replace(good, cert=tmp_path / "none"), HOST, "none cannot be read"),
     ):

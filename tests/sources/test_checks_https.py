@@ -67,8 +67,16 @@ async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> Non
 @pytest.mark.parametrize(
     ("certificate", "host_header", "why"),
     [
-        (AUTHORITY.issue_cert("127.0.0.2"), None, REJECTED + "it is for another address"),
-        (AUTHORITY.issue_cert("www.example.org"), None, REJECTED + "it is for another address"),
+        (
+            AUTHORITY.issue_cert("127.0.0.2"),
+            None,
+            REJECTED + "it is not valid for the server's IP address",
+        ),
+        (
+            AUTHORITY.issue_cert("www.example.org"),
+            None,
+            REJECTED + "it is not valid for the server's IP address",
+        ),
         (
             AUTHORITY.issue_cert("127.0.0.1"),
             "www.example.org",

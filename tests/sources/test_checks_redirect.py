@@ -224,7 +224,10 @@ async def test_redirect_to_https_verifies_certificate_for_target_host(trust: Tru
         async with open_site({"/healthz": there}) as site:
             assert outcome(await checked(site, trust)) == (
                 False,
-                f"redirected to {there}: the certificate was rejected: it is for another address",
+                (
+                    f"redirected to {there}: the certificate was rejected: "
+                    "it is not valid for the server's IP address"
+                ),
             )
 
 

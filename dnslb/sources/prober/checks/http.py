@@ -340,7 +340,7 @@ _NO_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-
 # x509_vfy.h.
 _NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20
 SELF_SIGNED = Reason("certificate", "it is self-signed and not trusted")
-WRONG_ADDRESS = Reason("certificate", "it is for another address")
+WRONG_ADDRESS = Reason("certificate", "it is not valid for the server's IP address")
 _CERTIFICATE_REASONS = {
     10: Reason("certificate-expired"),
     18: SELF_SIGNED,

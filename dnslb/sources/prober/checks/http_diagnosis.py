@@ -83,8 +83,6 @@ async def explain(
         for attempt, settings in _attempts(monitor, names):
             with trio.move_on_after(monitor.timeout_s):
                 if (await http.check(attempt, trust, names)).healthy:
-                    if not asked and not monitor.path and attempt.path:
-                        asked = f"; dnslb requested the default path {DEFAULT_PATH}"
                     return f"{asked}; the check passes with {' and '.join(settings)}"
     if not has_lived and (fix := _CERTIFICATE_FIXES.get(why)):
         return f"; {fix}"
