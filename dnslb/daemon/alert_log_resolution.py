@@ -8,7 +8,7 @@ from collections.abc import Container, Mapping
 from dnslb.daemon.alert_log_throttle import AlertKey
 from dnslb.model.status import OUTAGE, Status, StatusAlert
 
-_CLAUSE_END = re.compile(r'"[^"]*"|\([^()]*\)|([;.] )')
+_CLAUSE_END = re.compile(r'"[^"]*"|\([^()]*\)|([;.] |, so )')
 """Matches the end of a clause in its group, skipping quoted and parenthesized text."""
 _SUCCESSORS: Mapping[str, tuple[str, ...]] = {
     "agent-silent": ("agent-suspect",),
@@ -32,7 +32,7 @@ def quote_alert(alert: StatusAlert) -> str:
     """Return the first clause of an alert's text in quotes, to identify it once it has ended.
 
     A statement such as "X is healthy" would be false if the alert ended for another reason, such as
-    the removal of X. The later clauses hold details and advice, which no longer matter.
+    the removal of X. The later clauses hold effects and advice, which no longer matter.
     """
     ends = (found.start() for found in _CLAUSE_END.finditer(alert.sentence) if found[1])
     clause = alert.sentence[: next(ends, None)].replace('"', "'")

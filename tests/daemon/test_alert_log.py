@@ -87,6 +87,7 @@ def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     ("text", "quoted"),
     [
         ("192.0.2.1 failed; 1 of 2 endpoints healthy", "192.0.2.1 failed"),
+        ("it is down, so nothing changes", "it is down"),
         ("it was changed. It should not be", "it was changed"),
         ('paused by kim, reason "a; b"', "paused by kim, reason 'a; b'"),
         ("no response (timeout; retried); check it", "no response (timeout; retried)"),

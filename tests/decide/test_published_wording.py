@@ -47,3 +47,13 @@ def test_unknown_health_raises_no_alert_during_a_normal_start() -> None:
     assert "unknown" not in world.kinds()
     world.wait(20)
     assert "unknown" in world.kinds()
+
+
+def test_address_that_several_names_never_published_is_counted_as_endpoints() -> None:
+    lbs = [balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(2)]
+    world = World(settings(*lbs)).start()
+    world.vote_all({"192.0.2.1": "down", "192.0.2.2": "up"})
+    world.wait(5)
+    assert told(world) == [
+        "2 of 4 endpoints (all at 192.0.2.1) were down when first checked and are not in DNS"
+    ]

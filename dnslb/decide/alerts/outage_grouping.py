@@ -131,6 +131,15 @@ class _Outage:
     def endpoints(self) -> int:
         return sum(self.fates.values())
 
+    @property
+    def is_of_one_address(self) -> bool:
+        """Whether the alert describes a single address rather than counting endpoints.
+
+        An address that several names never published may be healthy in names with other checks.
+        """
+        is_unused = len(self.names) > 1 and self.fates.keys() == {"absent"}
+        return len(self.addresses) == 1 and not is_unused
+
     def covers_time(self, mono: float) -> bool:
         """Return whether a failure at time ``mono`` is close enough to belong to this outage."""
         latest = min(self.newest_mono + OUTAGE_GAP_S, self.first_mono + OUTAGE_SPAN_S_MAX)
@@ -333,7 +342,7 @@ class OutageGrouper:
         if names == 1:
             total = self._views[name].total
             where = "" if outage.down else f" in {name}"
-        if len(outage.addresses) == 1:
+        if outage.is_of_one_address:
             address = next(iter(outage.addresses))
             verb = "failed" if seen else "was down when first checked"
             if names == 1 and _is_flapping(address, self._views[name]):
@@ -341,7 +350,9 @@ class OutageGrouper:
             return f"{address.removesuffix('.')}{where} {verb}"
         site = next(iter(outage.sites)) if len(outage.sites) == 1 else ""
         text = f"{outage.endpoints} of {total} endpoints{where}"
-        if site:
+        if len(outage.addresses) == 1:
+            text += f" (all at {next(iter(outage.addresses)).removesuffix('.')})"
+        elif site:
             text += f" (all at site {site})"
         if not seen:
             return f"{text} were down when first checked"
@@ -403,7 +414,7 @@ def _describe_dns_status(outage: _Outage, waiting: _HeldWithdrawals, limit: str)
 
     It counts endpoints or, if a single address failed, the names that have this address.
     """
-    is_one = len(outage.addresses) == 1
+    is_one = outage.is_of_one_address
     counts, held, rejected = Counter(outage.fates), waiting.endpoints, waiting.rejected_endpoints
     if is_one:
         counts, held = Counter(one[0].fate for one in outage.names.values()), len(waiting.names)
@@ -414,9 +425,6 @@ def _describe_dns_status(outage: _Outage, waiting: _HeldWithdrawals, limit: str)
     found = [(status, counts[status]) for status in order if counts[status] > 0]
     if len(found) == 1 and not (is_one and len(outage.names) > 1):
         return _describe_common_status(found[0][0], limit, is_one=is_one)
-    if [status for status, _ in found] == ["absent"]:
-        # The address may be healthy in other names, which check it differently.
-        return f" for {len(outage.names)} names and is not in DNS for them"
     if is_one:
         names = [
             (status, explanations.plural(number, "other name" if place else "name"))
