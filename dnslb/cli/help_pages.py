@@ -191,7 +191,7 @@ PKI_INIT = HelpPage(
     "Create a certificate authority: ca.crt and ca.key. Keep ca.key private, since anyone who has "
     "it can issue certificates for any role.",
     ("dnslb pki init --dir pki",),
-    (options.PKI_DIRECTORY, options.VALID_DAYS),
+    (options.PKI_DIRECTORY, options.CA_VALID_DAYS),
 )
 PKI_ISSUE = HelpPage(
     "pki issue",

@@ -5,6 +5,7 @@ They are declared apart from the commands so that help and completion need no sl
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 from dnslb.cli.certificate_roles_lifetimes import CA_DAYS, DAYS, ROLES, Role
@@ -137,8 +138,9 @@ PKI_DIRECTORY: Flag[Path] = Flag(
     f"directory of the CA and its certificates (default: {DEFAULT_PKI_DIRECTORY})",
 )
 VALID_DAYS: Flag[int | None] = Flag(
-    "days", integer(1, CA_DAYS), None, f"lifetime in days (default: {DAYS}; for a CA, {CA_DAYS})"
+    "days", integer(1, CA_DAYS), None, f"days until the certificate expires (default: {DAYS})"
 )
+CA_VALID_DAYS = replace(VALID_DAYS, meaning=f"days until the CA expires (default: {CA_DAYS})")
 
 # Options of `cluster`.
 SHARED_CONFIG: Flag[Path | None] = Flag(

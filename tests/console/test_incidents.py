@@ -104,7 +104,7 @@ def test_killed_leader_is_shown_with_repair_steps(live: Live, watch: Watch) -> N
 def test_lost_quorum_is_shown_with_repair_steps(live: Live, watch: Watch) -> None:
     live.kill("m1", "m3")
     watch.sees("NO LEADER", "no quorum", "DNS is not being updated")
-    watch.tmux.until_shown("m2 has no leader")
+    watch.tmux.until_shown("m2 cannot find a leader")
     watch.press("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
     watch.tmux.keys("Enter")
     watch.press("3", "✗ unreachable", "m1", "m3")

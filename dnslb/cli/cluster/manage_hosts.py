@@ -272,7 +272,7 @@ class _HostFileBuilder:
         print("A host file contains the host's configuration, certificate and private keys.")
         if len(made) == 1:
             [path] = made
-            print(f"Copy it to {path.stem}, and run there: dnslb cluster join {path}")
+            print(f"Copy {path} to host {path.stem}, and run there: dnslb cluster join {path}")
         else:
             print("Copy each file to its host, and run there: dnslb cluster join FILE")
 
