@@ -98,7 +98,7 @@ class UpstreamSession:
 
     async def sync(self) -> bool:
         """Fetch the monitor list and return whether it changed. Raises `UpstreamError`."""
-        with self._logging_failures("fetching the list of health checks"):
+        with self._logging_failures("fetch the health checks from"):
             return await self._sync()
 
     async def _sync(self) -> bool:
@@ -114,7 +114,7 @@ class UpstreamSession:
             else:
                 announced = await trio.to_thread.run_sync(read)
         except SourceError as error:
-            sentence = f"{self.name}: the list of health checks cannot be read: {error}"
+            sentence = f"{self.name}: the response is invalid ({error})"
             raise UpstreamError(sentence, reached=True) from error
         self._list_response = answer
         self._posted = None
@@ -185,7 +185,7 @@ class UpstreamSession:
             origins=origins,
             has_reasons=self._list_response is not None and self._list_response.takes_reasons,
         )
-        with self._logging_failures("sending reports"):
+        with self._logging_failures("send reports to"):
             await self.upstream.post(body, rich=announced.rich)
         self._posted = view
         self.posts += 1
@@ -195,16 +195,19 @@ class UpstreamSession:
 
     @contextlib.contextmanager
     def _logging_failures(self, what: str) -> Iterator[None]:
-        """Log a failure of the operation ``what`` once per distinct error, and log its recovery."""
+        """Log the failures of an operation, once per distinct error, and log its recovery.
+
+        ``what`` is a verb phrase that the upstream's name completes, such as "send reports to".
+        """
         try:
             yield
         except UpstreamError as error:
             if self._failures.get(what) != str(error):
-                log.warning("%s", error)
+                log.warning("cannot %s %s; retrying", what, error)
             self._failures[what] = str(error)
             raise
         if self._failures.pop(what, None) is not None:
-            log.info("%s: %s now succeeds", self.name, what)
+            log.info("this agent can now %s %s", what, self.name)
 
     def _votes_for_upstream(self, announced: FetchedMonitorList, report: Report) -> _UpstreamVotes:
         votes, reasons = report.votes, report.reasons
@@ -377,11 +380,11 @@ class ResolvedUpstream:
     def _note_failure(self, error: NotResolved) -> None:
         known = len(self._sessions)
         stays = (
-            f"reporting to the {known} previously resolved addresses"
+            f"reporting to the previously resolved {'address' if known == 1 else 'addresses'}"
             if known
             else "no reports are sent"
         )
-        sentence = f"{self.url}: the host name cannot be resolved: {error}; {stays} meanwhile"
+        sentence = f"{self.url}: the host name cannot be resolved ({error}); {stays} meanwhile"
         if sentence != self._failure:
             log.warning("%s", sentence)
         self._failure = sentence
@@ -486,7 +489,7 @@ class HealthAgent:
             posts = link.posts
             back_at = await self._serve_until_better(link, links[:at])
             if back_at is not None:
-                log.info("%s has recovered; switching back to it", links[back_at].name)
+                log.info("switching back to the preferred upstream %s", links[back_at].name)
                 at, failures = back_at, 0
                 continue
             failures = failures + 1 if link.posts == posts else 1

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 import httpx
 
+from dnslb.api.version import VERSION_HEADER
 from dnslb.errors import SourceError
 from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.http.client import (
@@ -21,6 +22,7 @@ from dnslb.net.http.client import (
     ResponseTimeout,
     ResponseTooLarge,
 )
+from dnslb.net.tls import is_from_untrusted_ca
 from dnslb.sources.receiver.codec import (
     DOUBTS_HEADER,
     DOUBTS_TYPE,
@@ -161,7 +163,10 @@ class Upstream:
             raise UpstreamError(sentence, reached=True) from failure
         except HttpFailure as failure:
             self._timeouts += isinstance(failure, ResponseTimeout)
-            raise UpstreamError(f"{self.name}: {failure}") from failure
+            why = str(failure)
+            if is_from_untrusted_ca(failure):
+                why = "the server's certificate was not issued by the CA in --ca"
+            raise UpstreamError(f"{self.name}: {why}") from failure
         self._timeouts = 0
         self._check(answer)
         return answer
@@ -170,9 +175,11 @@ class Upstream:
         if 200 <= answer.status <= 299:
             return
         said = bounded_message(answer.body[:1000].decode("utf-8", "replace")).rstrip(".")
-        what = {
-            403: f"rejected agent {self._agent!r} (403)",
-            429: "rate limit exceeded (429)",
-        }.get(answer.status, f"returned HTTP {answer.status}")
-        sentence = f"{self.name}: {what}" + (f": {said}" if said else "")
-        raise UpstreamError(sentence, reached=True)
+        response = f'HTTP {answer.status}, "{said}"' if said else f"HTTP {answer.status}"
+        why = {
+            403: f"the server rejected agent {self._agent!r} ({response})",
+            429: f"the server's rate limit was exceeded ({response})",
+        }.get(answer.status, f"the server returned {response}")
+        if VERSION_HEADER.lower() in answer.headers:  # Only the control API sends this header.
+            why = "this is a member's Raft port, but --upstream must be its healthd-listen address"
+        raise UpstreamError(f"{self.name}: {why}", reached=True)

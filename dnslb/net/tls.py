@@ -513,6 +513,14 @@ def tls_cause(error: BaseException) -> ssl.SSLError | None:
     return cause
 
 
+def is_from_untrusted_ca(error: BaseException) -> bool:
+    """Return whether ``error`` arose because no trusted CA issued the peer's certificate."""
+    cause = tls_cause(error)
+    return (
+        isinstance(cause, ssl.SSLCertVerificationError) and cause.verify_code in _UNTRUSTED_CA_CODES
+    )
+
+
 def describe_handshake_error(error: BaseException, peer: str = "peer") -> str:
     """Describe an error during or right after a TLS handshake, for the operator.
 

@@ -164,7 +164,7 @@ async def test_unreadable_monitor_list_keeps_previous_list(
     assert (
         warnings[0]
         .getMessage()
-        .startswith("https://a/: the list of health checks cannot be read: ")
+        .startswith("cannot fetch the health checks from https://a/: the response is invalid (")
     )
 
 

@@ -142,8 +142,8 @@ async def test_a_failing_resolver_keeps_the_last_addresses(
     await stage.source.say("U")
     assert replicas.at(A).said[-1] == replicas.at(B).said[-1] == "U"
     sentence = (
-        "https://lb/: the host name cannot be resolved: name or service not known; "
-        "reporting to the 2 previously resolved addresses meanwhile"
+        "https://lb/: the host name cannot be resolved (name or service not known); "
+        "reporting to the previously resolved addresses meanwhile"
     )
     assert warnings(caplog) == [sentence]
     assert stage.agent.status_line().startswith(sentence)
@@ -158,7 +158,7 @@ async def test_unresolvable_name_is_retried_until_it_resolves(
     replicas = Replicas(A)
     replicas.resolver.failing = "name or service not known"
     stage = await start(fans=[replicas.fan])
-    assert stage.agent.status_line().endswith("not known; no reports are sent meanwhile")
+    assert stage.agent.status_line().endswith("not known); no reports are sent meanwhile")
     await trio.sleep(60)
     gaps = gaps_of(replicas.resolver.asked_at)
     assert gaps[0] == pytest.approx(0.5)

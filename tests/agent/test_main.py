@@ -130,7 +130,10 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
     assert "--keep-alive 60 is too long: by default, reports expire after 45 s" in lines[1]
     assert lines[2].endswith(f"info metrics are at {url}")
     assert lines[3].endswith("info agent fra-1 started")
-    assert lines[4].endswith("warning https://127.0.0.1:1/: connection refused")
+    assert lines[4].endswith(
+        "warning cannot fetch the health checks "
+        "from https://127.0.0.1:1/: connection refused; retrying"
+    )
     assert len(lines) == 6
     assert {"dnslb_held_connections 0", "dnslb_checks_missed_total 0"} <= set(metrics)
 

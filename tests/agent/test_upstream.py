@@ -189,14 +189,24 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
     [
         (
             b"HTTP/1.1 500 Oops\r\nContent-Length: 14\r\n\r\nstore trouble\n",
-            "returned HTTP 500: store trouble",
+            'the server returned HTTP 500, "store trouble"',
         ),
-        (b"HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n", "returned HTTP 302"),
+        (
+            b"HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n",
+            "the server returned HTTP 302",
+        ),
         (
             b"HTTP/1.1 403 No\r\nContent-Length: 6\r\n\r\nno\x1b[1m",
-            "rejected agent 'fra-1' (403): no [1m",
+            "the server rejected agent 'fra-1' (HTTP 403, \"no [1m\")",
         ),
-        (b"HTTP/1.1 429 Slow\r\nContent-Length: 0\r\n\r\n", "rate limit exceeded (429)"),
+        (
+            b"HTTP/1.1 403 No\r\nDnslb-Version: 0.3.0\r\nContent-Length: 2\r\n\r\n{}",
+            "this is a member's Raft port, but --upstream must be its healthd-listen address",
+        ),
+        (
+            b"HTTP/1.1 429 Slow\r\nContent-Length: 0\r\n\r\n",
+            "the server's rate limit was exceeded (HTTP 429)",
+        ),
         (
             b"HTTP/1.1 200 OK\r\n\r\n" + b" " * (ANSWER_BYTES_MAX + 1),
             f"the response is larger than {ANSWER_BYTES_MAX} bytes",

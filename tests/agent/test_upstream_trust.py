@@ -33,7 +33,7 @@ async def test_server_certificate_from_unknown_ca_is_rejected(
 ) -> None:
     files = authorities.authority.issue(common_name="fra-1", trusting=authorities.stranger)
     sentence, reached = await fails(authorities.upstream(healthd.url, files))
-    assert sentence == "the server's certificate comes from an unknown CA"
+    assert sentence == "the server's certificate was not issued by the CA in --ca"
     assert not reached
 
 
@@ -92,7 +92,9 @@ async def test_agent_name_that_does_not_match_certificate_is_reported(
 ) -> None:
     files = authorities.authority.issue(common_name="ams-1")
     sentence, reached = await fails(authorities.upstream(healthd.url, files))
-    assert sentence == "rejected agent 'fra-1' (403): agent name and certificate do not match"
+    assert sentence == (
+        "the server rejected agent 'fra-1' (HTTP 403, \"agent name and certificate do not match\")"
+    )
     assert reached
     await authorities.aclose()
 
