@@ -224,9 +224,9 @@ def check_can_acquire(
 def _describe_terms(held: FencingToken, token: FencingToken) -> str:
     """Compare the marker's token with ours by the first part in which they differ."""
     if held.epoch != token.epoch:
-        return f"its epoch is {held.epoch}, ours is {token.epoch}"
+        return f"epoch {held.epoch}; ours is epoch {token.epoch}"
     if held.term != token.term:
-        return f"its term is {held.term}, ours is {token.term}"
+        return f"term {held.term}; ours is term {token.term}"
     return "same epoch and term as ours"
 
 

@@ -135,5 +135,5 @@ async def test_dialing_member_gets_reason_for_tls_rejection(pki: Path, tmp_path:
         # Trusting both sides' CA, it gets as far as being refused itself.
         assert foreign.ca is not None
         foreign.ca.write_bytes((pki / "ca.crt").read_bytes() + foreign.ca.read_bytes())
-        with pytest.raises(CommandRefused, match=r"rejected our certificate \(unknown CA\)"):
+        with pytest.raises(CommandRefused, match="does not trust our CA"):
             await two.transport.probe("fra-1", one.address)
