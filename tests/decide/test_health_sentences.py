@@ -49,3 +49,14 @@ def test_failure_reason_with_parentheses_is_not_nested_in_more() -> None:
         world.vote(agent, "down", reasons={0: Reason("status", " (requested /)", 500)})
     first, _ = world.status.loadbalancers[WWW].endpoints
     assert first.reason == "3 of 3 agents report down: HTTP 500 (requested /)"
+
+
+def test_last_address_that_stays_despite_an_override_is_explained() -> None:
+    world = World(settings(balancer(WWW, A))).start()
+    world.vote_all("up")
+    world.wait(5)
+    assert world.command("force-down", A).ok
+    assert sentence(world) == (
+        "the only address is forced down, but dnslb does not leave the name without an address "
+        "(when-all-down = keep)"
+    )
