@@ -290,6 +290,17 @@ _LISTED_BY = {
     "released": "status",
 }
 """For each kind of argument, the command that lists its valid values."""
+_REQUIRED = {
+    "NAME": "a name",
+    "NAME|ADDRESS": "a name or an address",
+    "ENDPOINT": "an endpoint",
+    "ENDPOINT...": "an endpoint",
+    "ID...": "the id of a held change",
+    "bash|zsh|fish": "a shell (bash, zsh or fish)",
+    "--reason": '--reason, such as --reason "planned maintenance"',
+    "--for": "--for, such as --for 1h or --for forever",
+}
+"""How an error names each required argument and option."""
 LB_COMMANDS = ("endpoints", "why", "drain", "force-up", "force-down", "clear", "undrain")
 """The commands that use `--lb`; the others accept and ignore it."""
 DELEGATED_COMMANDS = ("config", "pki")
@@ -404,7 +415,7 @@ def _validate_arguments(verb: CommandSpec, arguments: list[str], given: dict[str
     if len([word for word in arguments if word.strip()]) < verb.least:
         listed = _LISTED_BY.get(verb.completes)
         where = f"; dnslbctl {listed} lists them" if listed else ""
-        raise UsageError(f"{verb.name} requires {verb.arguments}{where}", verb.name)
+        raise UsageError(f"{verb.name} requires {_REQUIRED[verb.arguments]}{where}", verb.name)
     if verb.arguments == "ENDPOINT..." and not all(word.strip() for word in arguments):
         raise UsageError(f"{verb.name}: an ENDPOINT argument is empty", verb.name)
     if len(arguments) > verb.most:
@@ -415,7 +426,7 @@ def _validate_arguments(verb: CommandSpec, arguments: list[str], given: dict[str
             raise UsageError(f"{one} and {other} cannot be combined", verb.name)
     for option in verb.options:
         if option.required and not given.get(option.name, "").strip():
-            raise UsageError(f"{verb.name} requires {option.usage} ({option.text})", verb.name)
+            raise UsageError(f"{verb.name} requires {_REQUIRED[option.name]}", verb.name)
         # An empty option value usually comes from an unset shell variable.
         if option.value and given.get(option.name) == "":
             raise UsageError(

@@ -99,23 +99,6 @@ def forward_command(session: CommandSession) -> int:
     return perform(session, session.call.verb, session.call.arguments)
 
 
-def resume(session: CommandSession) -> int:
-    """End the pause and, unless that is refused, list the changes that were pending."""
-    from dnslbctl.pages.changes import changes_page  # noqa: PLC0415 - few verbs need it
-
-    if session.json:
-        return perform(session, "resume", session.call.arguments)
-    changes = session.command_client().get("/changes")
-    reply = send_command(session, "resume", session.call.arguments)
-    if waiting := [change for change in changes.value if change["state"] == "pending"]:
-        streams.print_lines(["pending changes:"])
-        streams.print_lines(changes_page(waiting, changes.at, session.terminal))
-    else:
-        streams.print_lines(["no pending changes"])
-    show_reply(session, reply)
-    return 0
-
-
 def release(session: CommandSession) -> int:
     delete = session.call.has("--delete")
     return perform(session, "release", session.call.arguments, delete=delete)
@@ -139,6 +122,9 @@ def raft(session: CommandSession) -> int:
     try:
         command, arguments = raft_usage.parse_raft_command(words, raft_usage.DNSLBCTL)
     except raft_usage.RaftUsageError as error:
+        names = (word.partition("=")[0] for word in words[1:] if word.startswith("-"))
+        if late := next((name for name in names if cli.find_option(name, cli.OPTIONS)), None):
+            sys.stderr.write(f"dnslbctl: {late} must come before {words[0]}\n")
         sys.stderr.write(f"{error}\n")
         return 2
     if command in raft_usage.NEEDS_CONFIRMATION and not is_sure:
@@ -163,7 +149,7 @@ def _run_raft_command(session: CommandSession, command: str, arguments: list[str
     values, summary = reply["values"], ""
     session.show(values, lambda: map(output.sanitize, reply["lines"]))
     if changes_members:
-        summary = raft_outcome.summarize_change(client, command, arguments[0], before)
+        summary = raft_outcome.summarize_change(client, command, arguments, before)
     elif is_interactive and command.startswith("leadership_transfer"):
         summary = f"{values['id']} is now the leader (term {values['term']})"
     if summary:
@@ -283,7 +269,7 @@ HANDLERS: dict[str, Callable[[CommandSession], int]] = {
     "clear": run_override,
     "undrain": run_override,
     "pause": forward_command,
-    "resume": resume,
+    "resume": forward_command,
     "approve": forward_command,
     "drop": forward_command,
     "release": release,

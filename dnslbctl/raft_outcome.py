@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dnslbctl.client import Client, Deadline, Failed
@@ -18,13 +18,7 @@ if TYPE_CHECKING:
 CATCH_UP_S = 1.0
 """How long to wait for the member list to show a change; a follower learns of it a bit later."""
 _POLL_S = 0.1
-_RESULTING_SUFFRAGE: Mapping[str, tuple[str | None, ...]] = {
-    "add_voter": ("voter",),
-    "add_nonvoter": ("nonvoter",),
-    "demote_voter": ("nonvoter",),
-    "remove_server": (None,),
-}
-MEMBERSHIP_COMMANDS = frozenset(_RESULTING_SUFFRAGE)
+MEMBERSHIP_COMMANDS = frozenset({"add_voter", "add_nonvoter", "demote_voter", "remove_server"})
 
 
 def fetch_members(client: Client) -> Members | None:
@@ -35,32 +29,44 @@ def fetch_members(client: Client) -> Members | None:
         return None
 
 
-def summarize_change(client: Client, command: str, id_: str, before: Members | None) -> str:
-    """Describe a membership change that succeeded, with the resulting voters and quorum.
+def summarize_change(
+    client: Client, command: str, arguments: Sequence[str], before: Members | None
+) -> str:
+    """Describe a membership command that succeeded, with the resulting voters and quorum.
 
-    If the member list does not show the change in time, no numbers are given.
+    If the member list does not show the result in time, no numbers are given.
     """
-    deadline = Deadline(CATCH_UP_S)
+    id_, deadline = arguments[0], Deadline(CATCH_UP_S)
     while before and (after := fetch_members(client)):
-        member = after.get(id_)
-        if (member["suffrage"] if member else None) in _RESULTING_SUFFRAGE[command]:
+        if _shows_result(command, arguments, after.get(id_)):
             voters = len(voters_of([*after.values()]))
-            change = _describe(before.get(id_), member)
-            return f"{id_} {change}: {count(voters, 'voter')}, quorum {quorum(voters)}"
+            change = _describe(before.get(id_), after.get(id_))
+            return f"{id_} {change} ({count(voters, 'voter')}, quorum {quorum(voters)})"
         if deadline.left_s <= 0:
             break
         time.sleep(_POLL_S)
     return f"{command} {id_} succeeded; see dnslbctl members"
 
 
+def _shows_result(command: str, arguments: Sequence[str], member: messages.Member | None) -> bool:
+    """Return whether the member's entry, or its absence, is what the command leads to."""
+    if member is None:
+        return command in ("remove_server", "demote_voter")
+    if command in ("add_voter", "add_nonvoter"):
+        # add_nonvoter never demotes a voter.
+        has_role = command == "add_nonvoter" or member["suffrage"] == "voter"
+        return has_role and member["address"] == arguments[1]
+    return command == "demote_voter" and member["suffrage"] != "voter"
+
+
 def _describe(old: messages.Member | None, new: messages.Member | None) -> str:
     if new is None:
-        return "removed from the cluster" if old else "was already removed"
+        return "was removed from the cluster" if old else "is not a member; nothing changed"
     role = "a voter" if new["suffrage"] == "voter" else "a non-voter"
     if old is None:
-        return f"added as {role}"
+        return f"was added as {role}"
     if old["suffrage"] != new["suffrage"]:
-        return f"demoted to {role}" if old["suffrage"] == "voter" else f"promoted to {role}"
+        return f"was {'demoted' if old['suffrage'] == 'voter' else 'promoted'} to {role}"
     if old["address"] != new["address"]:
-        return f"moved to {new['address']}"
-    return f"is already {role}"
+        return f"was moved to {new['address']}"
+    return f"is already {role}; nothing changed"

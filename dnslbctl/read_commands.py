@@ -137,16 +137,18 @@ def _endpoints_view(
 
 
 def changes(session: CommandSession) -> CommandOutput:
-    from dnslbctl.pages.changes import changes_page, propagation_lines  # noqa: PLC0415 - few verbs
+    from dnslbctl.pages import changes as pages  # noqa: PLC0415 - few verbs
 
-    zones = [] if session.json else session.get("/status").value["zones"]
+    summary: Any = None if session.json else session.get("/status").value
     everything = "1" if session.call.has("--all") else None
     since = session.call.given.get("--since")
     reply = session.get("/changes" + query(all=everything, since=since))
 
     def page() -> list[str]:
-        waiting = propagation_lines(reply.value, zones, reply.at, session.terminal)
-        return [*changes_page(reply.value, reply.at, session.terminal), *waiting]
+        if since and not reply.value:
+            return [pages.no_changes_in_period(summary)]
+        waiting = pages.propagation_lines(reply.value, summary["zones"], reply.at, session.terminal)
+        return [*pages.changes_page(reply.value, reply.at, session.terminal), *waiting]
 
     return CommandOutput(reply, page)
 
@@ -237,7 +239,10 @@ def _query_by_partial_name(session: CommandSession, ask: Callable[[str], Reply])
         if (name := resolve_partial_name(text, names)) == text:
             raise  # the name exists, so the error has another cause
         if name is None:
-            raise Refused(f"{refused}{cli.suggest_closest(text, names)}") from refused
+            near = cli.suggest_closest(text, names)
+            if near and text.casefold().rstrip(".") in session.get("/status").value["released"]:
+                raise  # the name is spelled correctly, but is no longer configured
+            raise Refused(f"{refused}{near}") from refused
     session.call.arguments[0] = name  # keep the resolved name for later --watch refreshes
     return ask(name)
 

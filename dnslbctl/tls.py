@@ -20,8 +20,8 @@ _VERIFY_MESSAGES = {
     20: "was not issued by the CA in --ca",
     21: "was not issued by the CA in --ca",
     26: "is not a member certificate",
-    62: "does not match this host name",
-    64: "does not match this IP address",
+    62: "is not valid for that host name; use the member's raft-address",
+    64: "is not valid for that IP address; use the member's raft-address",
 }
 # Why the member rejects us, by OpenSSL's reason code for its TLS alert (sslerr.h).
 _PEER_ALERT_MESSAGES = {

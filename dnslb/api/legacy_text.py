@@ -84,6 +84,7 @@ DRY_RUN = "dry run: nothing is written"
 ``dnslb plan`` strips it from a daemon's reasons.
 """
 _ADDRESSES_MAX = 6
+_CHANGE_REASON = re.compile(r"((?:adds|withdraws) .+?): (.*)")
 _CHANGE_EVENT = re.compile(r"(\S+ \S+): ((?:adds|withdraws) .+?|sets the TTL): (.*)")
 
 
@@ -95,6 +96,15 @@ def change_reason(added: Sequence[str], withdrawn: Sequence[str], why: str) -> s
         if addresses
     ]
     return f"{', '.join(parts) or 'sets the TTL'}: {why}"
+
+
+def split_change_reason(reason: str) -> tuple[str, str]:
+    """Split a `change_reason` into its list of addresses and its cause, for display.
+
+    For any other text, the first part is empty.
+    """
+    found = _CHANGE_REASON.fullmatch(reason)
+    return (found[1], found[2]) if found else ("", reason)
 
 
 def _address_list(addresses: Sequence[str]) -> str:

@@ -27,6 +27,7 @@ SHOWN_MAX = 5
 _ADDRESSES_MAX = 6
 _HELD_ID = re.compile("[0-9a-f]{8}")
 _ENDPOINT_COMMANDS = ("drain", "force-up", "force-down", "clear")
+_UNUSED_STATES = {frozenset({"dead"}): "already down", frozenset({"drained"}): "already drained"}
 
 
 class TargetedEndpoints(NamedTuple):
@@ -179,7 +180,9 @@ class PreviewBuilder:
 
     def _drain_one(self, one: TargetedEndpoints) -> None:
         if not one.living & one.targeted_addresses:
-            self._add_effect("it is not serving as a healthy endpoint, so no capacity is lost")
+            states = frozenset(endpoint.counts_as for endpoint in one.endpoints)
+            state = _UNUSED_STATES.get(states, "not known to be up")
+            self._add_effect(f"it is {state}, so no capacity is lost")
             if one.remainder == "nothing":
                 forbids = "the drain would leave no address in DNS; --yes cannot override this"
                 self._preview["forbids"] = forbids
@@ -426,7 +429,9 @@ class PreviewBuilder:
         elif kind == "drop":
             records = "these records" if len(held) > 1 else "this record"
             self._add_effect(f"DNS stays as it is for {records}")
-            self._add_effect("the rejection ends if an endpoint recovers or the plan changes")
+            self._add_effect(
+                "the rejection ends if an endpoint recovers or the proposed change differs"
+            )
         else:
             self._approve(held)
             if gone:

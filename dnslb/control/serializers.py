@@ -541,7 +541,7 @@ class VoteLookup:
             vote, message = self._vote(agent, view.monitor_index)
             word = WORDS[vote or 0]
             if vote is not None and not agent.fresh:
-                why = "no fresh report"
+                why = "not reporting"
                 if agent.is_disregarded:
                     why = agent.sentence.removeprefix(f"{agent.name} ")
                 message = f"{why}; its last vote was {word}"

@@ -78,7 +78,7 @@ def _blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
     blockers = map(zone.blockers.get, keys)
     reasons = list(dict.fromkeys(str(blocker) for blocker in blockers if blocker))
     if zone.error and not zone.refused:
-        reasons.append(f"the zone cannot be read or written: {zone.error}")
+        reasons.append(zone.error)
     return reasons
 
 

@@ -31,11 +31,11 @@ def alert_details(
 ) -> list[Line]:
     if (row := rows.find_alert(key)) is None:
         return []
-    helps = ("enter", "shows the failed endpoints") if row["kind"] == OUTAGE else None
+    helps = ("enter", "to list the failed endpoints") if row["kind"] == OUTAGE else None
     if step := rows.action_label(row):
-        helps = ("x", f"opens the form to {step.lower()} it")
+        helps = ("x", f"to {step.lower()} it")
         if step == REPAIR:
-            helps = ("x", "shows troubleshooting commands")
+            helps = ("x", "for troubleshooting commands")
     message: list[Line] = [[(sanitize(row["sentence"]), "")]] if with_message else []
     return alert_lines(
         row, rows.subject_of(row), rows, helps, [*message, *_override_hints(rows, row)]

@@ -26,14 +26,20 @@ def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal)
     for row in rows:
         mark, word, tone = SEVERITIES[row["severity"]]
         head = terminal.paint(f"{terminal.mark(mark)} {word.upper()}", tone)
-        subject = OUTAGE if row["kind"] == OUTAGE else row["subject"]
-        label = "change " if subject in row["about"].get("held", ()) else ""
-        what = terminal.paint(sanitize(f"{label}{subject}"), "bold") + _kind(row, subject)
+        what = terminal.paint(sanitize(_title(row)), "bold") + _kind(row, row["subject"])
         lines.append(f"{head}  {what}, for {since(row['since'], at)}")
         lines += paragraph(row["sentence"], terminal, 4)
         if row["next"]:
             lines += paragraph(row["next"], terminal, 12, f"    {terminal.mark('to'):<2}next: ")
     return lines
+
+
+def _title(row: messages.Attention) -> str:
+    if row["kind"] == OUTAGE:
+        return "endpoint failure" if row["severity"] == "info" else OUTAGE
+    # A failback is approved by its name or site, which is not a change id.
+    is_id = row["kind"] != "held-return" and row["subject"] in row["about"].get("held", ())
+    return f"change {row['subject']}" if is_id else row["subject"]
 
 
 def alert_lines(
@@ -57,14 +63,13 @@ def alert_lines(
         ],
         *body,
     ]
-    if step is not None:
-        key, does = step
-        lines.append([("next  ", "dim"), (key, "key"), (f" {does}", "")])
     if row["next"]:
-        lead, tone = ("next  ", "key") if step is None else ("or    ", "")
-        lines.append([(lead, "dim"), (sanitize(row["next"]), tone)])
+        lines.append([("next  ", "dim"), (sanitize(row["next"]), "" if step else "key")])
+    if step is not None:
+        key, purpose = step
+        lines.append([("press ", "dim"), (key, "key"), (f" {purpose}", "")])
     return lines
 
 
 def _kind(row: messages.Attention, subject: str) -> str:
-    return "" if row["kind"] == subject else f"  {sanitize(row['kind'])}"
+    return "" if row["kind"] in (subject, OUTAGE) else f"  {sanitize(row['kind'])}"

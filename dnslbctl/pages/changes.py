@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
+from dnslb.api.legacy_text import split_change_reason
 from dnslbctl.display_terms import CHANGES, RenderContext
 from dnslbctl.output import (
     Line,
@@ -53,11 +54,26 @@ def summarize_address_diff(change: messages.Change, shown_max: int | None = 4) -
 # -------------------------------------------------------------------------------- for commands
 
 
-def changes_page(changes: Sequence[messages.Change], at: str, terminal: Terminal) -> list[str]:
+def addresses_per_cell(terminal: Terminal) -> int:
+    """Return how many addresses a table cell lists; with more, it shows only their number."""
+    return 2 if terminal.width and terminal.width < 120 else 4
+
+
+def changes_page(
+    changes: Sequence[messages.Change], at: str, terminal: Terminal, known: Sequence[str] = ()
+) -> list[str]:
+    """Render the table of changes, followed by each write error that is not in `known`."""
     if not changes:
         return ["no pending or recent changes"]
-    rows = []
+    # The daemon lists a refused change twice: as the failed attempt, and as the pending retry.
+    retried = {change["id"] for change in changes if change["state"] in ("pending", "applying")}
+    shown_max, rows = addresses_per_cell(terminal), []
+    errors: dict[str, list[str]] = {}
     for change in changes:
+        if change["state"] == "failed" and change["id"] in retried:
+            continue
+        if change["error"] and change["error"] not in known:
+            errors.setdefault(change["error"], []).append(change["id"])
         mark, tone = CHANGES[change["state"]]
         rows.append(
             (
@@ -65,17 +81,24 @@ def changes_page(changes: Sequence[messages.Change], at: str, terminal: Terminal
                 (f"{terminal.mark(mark)} {change['state']}", tone),
                 since(change["created_at"], at),
                 f"{change['name']} {change['type']}",
-                summarize_address_diff(change, 2 if terminal.width and terminal.width < 120 else 4),
-                _note(change, at),
+                summarize_address_diff(change, shown_max),
+                _note(change, at, shown_max),
             )
         )
-    return table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "REASON"), rows, terminal, right=(2,))
+    lines = table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "REASON"), rows, terminal, right=(2,))
+    for error, ids in errors.items():
+        subject = f"change {ids[0]}" if len(ids) == 1 else count(len(ids), "change")
+        lines += ["", *paragraph(f"{subject} could not be written: {error}", terminal)]
+    return lines
 
 
-def _note(change: messages.Change, at: str) -> str:
-    notes = [change["reason"]]
+def _note(change: messages.Change, at: str, shown_max: int) -> str:
+    gone, come, _ = diff_addresses(change)
+    listed, cause = split_change_reason(change["reason"])
+    # Repeat the addresses only if the CHANGE column has no room for them.
+    notes = [listed, cause] if listed and len(gone) + len(come) > shown_max else [cause]
     if change["error"]:
-        notes.append(_failure(change))
+        notes.append(_failed_writes(change))
     if change["state"] == "held":
         notes.append(
             f"run dnslbctl approve {change['id']} to apply it, "
@@ -88,8 +111,17 @@ def _note(change: messages.Change, at: str) -> str:
     return "; ".join(notes)
 
 
-def _failure(change: messages.Change) -> str:
-    return f"failed {count(change['attempts'], 'time')}: {change['error']}"
+def _failed_writes(change: messages.Change) -> str:
+    return f"{count(change['attempts'], 'write attempt')} failed"
+
+
+def no_changes_in_period(status: messages.Status) -> str:
+    """Describe an empty result of `changes --since`, which may hide older unfinished changes."""
+    text = "no changes in that period"
+    if older := status["pending_changes"] + status["held_changes"]:
+        verb = "is" if older == 1 else "are"
+        text += f"; {count(older, 'older change')} {verb} still pending or held (omit --since)"
+    return text
 
 
 def propagation_lines(
@@ -176,10 +208,12 @@ def change_lines(change: messages.Change, mark: str, tone: str, sight: RenderCon
     lines: list[Line] = [
         [(f"{sight.mark(mark)} {change['state']}  ", tone), *record_heading(change)],
         *difference_lines(change),
-        [("why   ", "dim"), (sanitize(change["reason"]), "")],
+        [("why   ", "dim"), (sanitize(split_change_reason(change["reason"])[1]), "")],
     ]
     if change["error"]:
-        lines.append([("error ", "dim"), (sanitize(_failure(change)), "bad")])
+        lines.append(
+            [("error ", "dim"), (sanitize(f"{_failed_writes(change)}: {change['error']}"), "bad")]
+        )
     match change["state"]:
         case "held":
             decides: Line = [

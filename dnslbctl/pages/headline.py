@@ -73,6 +73,10 @@ def _blocking_state(status: messages.Status) -> Headline | None:
     if status["leader"] is None and status["role"] == "waiting":
         detail = "This member is waiting to bootstrap or join a cluster, and does not update DNS."
         return Headline("NO LEADER", "bad", detail)
+    if status["leader"] is None and status["election"] == "raft":
+        # The other members may have a leader that this one cannot reach.
+        detail = "This member cannot find a leader. Without a leader, DNS is not updated."
+        return Headline("NO LEADER", "bad", detail)
     if status["leader"] is None:
         return Headline("NO LEADER", "bad", "DNS is not being updated, so failover is unavailable.")
     if status["stale"]:
@@ -90,7 +94,9 @@ def _count_alerts(status: messages.Status) -> str:
     listed = [alert["severity"] for alert in root_cause_alerts(status)]
     nouns = {"critical": "critical alert", "warning": "warning"}
     counts = [count(listed.count(key), noun) for key, noun in nouns.items() if key in listed]
-    return f"{' and '.join(counts)}; see below." if counts else "See the alerts below."
+    text = f"{' and '.join(counts)}; see below." if counts else "See the alerts below."
+    is_starting = status["gate"] and status["role"] == "leader"
+    return f"Failover is waiting for the agents to report. {text}" if is_starting else text
 
 
 def _endpoint_state(status: messages.Status) -> Headline | None:

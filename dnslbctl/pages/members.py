@@ -27,13 +27,15 @@ def quorum_summary(members: Sequence[messages.Member], status: messages.Status) 
         return [("no known voters", "warn")]
     lost, unseen = sum(map(is_unreachable, voters)), sum(map(is_reachability_unknown, voters))
     spare = failure_tolerance(len(voters), len(voters) - lost - unseen, status)
-    text = f"{len(voters) - lost - unseen} of {count(len(voters), 'voter')} up"
+    # Without a quorum, this member may be the one that is cut off.
+    state = "reachable from here" if spare + unseen < 0 else "up"
+    text = f"{len(voters) - lost - unseen} of {count(len(voters), 'voter')} {state}"
     text += f", {unseen} unknown" if unseen else ""
     tolerance, tone = f"failure tolerance {spare}", "" if spare else "warn"
     if spare < 0 <= spare + unseen:
         tolerance, tone = "unconfirmed", "warn"
     elif spare < 0:
-        tolerance, tone = "not met: DNS is not being updated", "bad"
+        tolerance, tone = "not met", "bad"
     separator = " " if spare < 0 else ", "
     return [(f"{text}; quorum {quorum(len(voters))}{separator}", ""), (tolerance, tone)]
 

@@ -55,7 +55,7 @@ def client_impact_banner(status: messages.Status, sight: RenderContext) -> str:
     if dead and dead["since"] is not None:
         age_s = sight.now_s - from_time(dead["since"])
         said = (
-            f"{sanitize(describe_failed_addresses(dead, short_duration(age_s)))}."
+            f"{sanitize(describe_failed_addresses(dead, short_duration(age_s), brief=True))}."
             if age_s >= DEAD_S_MIN
             else ""
         )
@@ -79,21 +79,21 @@ def client_impact_lines(picture: ViewModel, sight: RenderContext) -> list[Line]:
         return []
     unknown = picture.counts()["unknown"]
     dead = status.get("dead_in_dns")
-    said, tone = "are not sent to any failed address", "ok"
+    said, tone = "none: no failed address is in DNS", "ok"
     # Only a warning: a failed address normally leaves DNS within seconds.
     if dead and dead["addresses"]:
-        said = f"are being sent to {count(dead['addresses'], 'failed address', 'failed addresses')}"
+        said = f"clients get {count(dead['addresses'], 'failed address', 'failed addresses')}"
         tone = "warn"
     elif cached := still_cached(picture.changes, sight.now_s):
         said, tone = cached, "warn"
     elif status["provider"] is not None and (unread := status["unread_names"]):
         said, tone = f"unknown: the records of {count(unread, 'name')} have not been read", "warn"
     elif unknown:
-        said = f"may be affected: health is unknown for {count(unknown, 'endpoint')}"
+        said = f"possible: the health of {count(unknown, 'endpoint')} is unknown"
         tone = "warn"
     elif status.get("dns", "unknown") in ("unasked", "unknown"):
-        said, tone = f"{said} (not verified in DNS)", ""
-    return [[(f"{'clients':12}", "dim"), (said, tone)]]
+        said, tone = "none known; the name servers were not checked", ""
+    return [[(f"{'impact':12}", "dim"), (said, tone)]]
 
 
 def _names(picture: ViewModel) -> Line:
@@ -164,7 +164,7 @@ def _failover_times(picture: ViewModel, sight: RenderContext) -> Line:
 def _last_zone_read(status: messages.Status, sight: RenderContext) -> Line:
     zones, leader = status["zones"], status["leader"]
     if leader is not None and status["role"] != "leader":
-        return [("by ", ""), (sanitize(leader["id"]), "bold"), (" (the leader)", "")]
+        return [("known only to the leader ", ""), (sanitize(leader["id"]), "bold")]
     read = [zone["last_read_at"] for zone in zones if zone["last_read_at"]]
     if not read:
         return [("no zone has been read yet", "warn")] if zones else []

@@ -24,6 +24,7 @@ from dnslbctl.output import (
     duration,
     format_expiry,
     paragraph,
+    record_value,
     sanitize,
     since,
     table,
@@ -37,7 +38,7 @@ from dnslbctl.pages.members import quorum_summary
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-_KINDS_WITH_NEXT_STEP = frozenset({OUTAGE, "not-published"})
+_KINDS_WITH_NEXT_STEP = frozenset({OUTAGE, "not-published", "raft-waiting"})
 """Kinds of informational alerts that are shown in full, with their next step."""
 _SHOWN_ELSEWHERE = _KINDS_WITH_NEXT_STEP | {
     *("degraded", "paused", "dry-run"),
@@ -102,7 +103,7 @@ def _endpoint_counts(status: messages.Status) -> str:
     if is_health_unknown(status):
         return f"{total:,}, health unknown"
     unknown = status["loadbalancers"]["unknown"]
-    note = f" (health of {count(unknown, 'name')} unknown)" if unknown else ""
+    note = f" (health of {count(unknown, 'name')} unknown)" if unknown and up < total else ""
     return f"{up:,} of {total:,} up{note}"
 
 
@@ -121,30 +122,34 @@ def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
     return rows
 
 
-def describe_failed_addresses(dead: messages.DeadInDns, age: str) -> str:
+def describe_failed_addresses(dead: messages.DeadInDns, age: str, *, brief: bool = False) -> str:
     """Describe how many failed addresses DNS returns, and for which names.
 
-    `age` is the formatted time since the first of them failed.
+    `age` is the formatted time since the first of them failed. `brief` is for the console's
+    banner, which should fit on one line.
     """
     named = [one["name"] for one in dead["of"][:NAMES_TOLD_MAX]]
     if more := dead["names"] - len(named):
         named.append(count(more, "more name"))
     names = " and ".join((", ".join(named[:-1]), named[-1]) if len(named) > 1 else named)
-    addresses = count(dead["addresses"], "failed address", "failed addresses")
-    if dead["observed"]:
-        return f"{addresses} in DNS for {age}: {names}"
-    return f"{addresses} still in the zone after {age} (name servers not verified): {names}"
+    where = f"{'in DNS' if dead['observed'] else 'in the zone'} for {names}"
+    if dead["addresses"] == 1:
+        address = record_value(dead["of"][0]["addresses"][0])
+        return f"{address} has been down for {age} but is {where}"
+    if brief:
+        return f"{dead['addresses']:,} failed addresses {where} (max {age})"
+    return f"{dead['addresses']:,} failed addresses are {where}; the first failed {age} ago"
 
 
 def _site(site: messages.Site, status: messages.Status) -> Cell:
     living, total = site["addresses"]["living"], site["addresses"]["total"]
-    there = f"{site['published_addresses']:,} {_in_dns_or_written(status)}"
-    health = "health unknown" if is_health_unknown(status) else f"{living:,} of {total:,} up"
-    text = f"{site['name']}: {health}, {there}"
+    there = f"{site['published_addresses']:,} {_in_dns_or_zone(status)}"
     if override := site["override"]:
-        said = f"{OVERRIDE_LABELS[override['kind']]} {by_whom(override)}"
-        return f"{text}; {said}", "warn"
-    return text, "warn" if living < total else ""
+        # Omit the number that is up: it reflects the override, not the health checks.
+        said = f"{OVERRIDE_LABELS[override['kind']]} by {override['by']}"
+        return f"{site['name']}: {said}; {count(total, 'address', 'addresses')}, {there}", "warn"
+    health = "health unknown" if is_health_unknown(status) else f"{living:,} of {total:,} up"
+    return f"{site['name']}: {health}, {there}", "warn" if living < total else ""
 
 
 def addresses_in_dns(status: messages.Status) -> str:
@@ -155,23 +160,24 @@ def addresses_in_dns(status: messages.Status) -> str:
     if unread == names:
         return "DNS records not read yet"
     text = format_published_count(status)
-    if _in_dns_or_written(status) != "in DNS":
-        text += " (not confirmed in DNS)"
-    return f"{text}; {count(unread, 'name')} not read yet" if unread else text
+    if any(zone["error"] for zone in status["zones"]):
+        text += " (last known state)"
+    elif _in_dns_or_zone(status) != "in DNS":
+        text += " (not confirmed by the name servers)"
+    return f"{text}; the records of {count(unread, 'name')} are unknown" if unread else text
 
 
 def format_published_count(status: messages.Status) -> str:
-    """Format the number of published addresses: `2 addresses in DNS` or `2 addresses written`."""
+    """Format the number of published addresses, such as `2 addresses in DNS`."""
     return (
-        f"{count(status['published_addresses'], 'address', 'addresses')} "
-        f"{_in_dns_or_written(status)}"
+        f"{count(status['published_addresses'], 'address', 'addresses')} {_in_dns_or_zone(status)}"
     )
 
 
-def _in_dns_or_written(status: messages.Status) -> str:
-    """Return "in DNS", or "written" if the name servers disagree or could not be checked."""
+def _in_dns_or_zone(status: messages.Status) -> str:
+    """Return "in DNS", or "in the zone" if the name servers disagree or could not be checked."""
     is_seen = status.get("dns") not in ("unanswered", "unasked", "unknown")
-    return "in DNS" if is_seen and not any(z["error"] for z in status["zones"]) else "written"
+    return "in DNS" if is_seen and not any(z["error"] for z in status["zones"]) else "in the zone"
 
 
 def _other_notices(rows: Sequence[messages.Attention]) -> list[str]:
@@ -203,28 +209,29 @@ def _status_head(
     status: messages.Status, members: Sequence[messages.Member], terminal: Terminal
 ) -> list[str]:
     word, tone, detail = headline(status, members)
-    dot = f" {terminal.mark('dot')} "
     name = f"dnslb {sanitize(status['instance_id'])}"
     first = f"{terminal.paint(name, 'bold')}  {terminal.paint(f'[{word}]', tone)}"
     parts = [f"{status['election']} {status['role']}"]
+    if status["election"] == "singleton":
+        is_active = status["role"] == "leader"
+        parts = ["single instance" if is_active else f"single instance ({status['role']})"]
     leader = status["leader"]
     if leader and leader["id"] != status["instance_id"]:
         where = f" at {leader['address']}" if leader["address"] else ""
         parts.append(f"leader {leader['id']}{where}")
     if status["term"] is not None and status["election"] != "singleton":
         parts.append(f"term {status['term']}")
-    provider = status["provider"] or "no provider"
-    fenced = "fenced" if status["fenced"] else "unfenced"
-    parts.append(f"{provider}, {fenced}" if status["provider"] else provider)
+    provider, fencing = status["provider"], "with" if status["fenced"] else "without"
+    parts.append(f"provider {provider} {fencing} fencing" if provider else "no provider")
     if status["owner_id"]:
-        parts.append(f"owner {status['owner_id']}")
+        parts.append(f"owner id {status['owner_id']}")
     parts += [
-        f"port {status['port']}",
+        f"metrics port {status['port']}",
         f"up {duration(status['uptime_seconds'])}",
         f"version {status['version']}",
         clock(status["at"], status["at"]),
     ]
-    lines = [first, *paragraph(detail, terminal), *paragraph(dot.join(parts), terminal)]
+    lines = [first, *paragraph(detail, terminal), *_join_fields(parts, terminal)]
     if (dead := status.get("dead_in_dns")) and dead["since"] is not None:
         text = sanitize(describe_failed_addresses(dead, since(dead["since"], status["at"])))
         lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
@@ -234,6 +241,18 @@ def _status_head(
         age = since(pause["created_at"], status["at"])
         lines += paragraph(f"PAUSED: {what}, {sanitize(by_whom(pause, age))}, {ends}", terminal)
     return lines
+
+
+def _join_fields(fields: Sequence[str], terminal: Terminal) -> list[str]:
+    """Join the fields with dots, starting a new line rather than splitting a field."""
+    lines = [fields[0]]
+    for field in fields[1:]:
+        joined = f"{lines[-1]} {terminal.mark('dot')} {field}"
+        if terminal.width and len(joined) > terminal.width:
+            lines.append(field)
+        else:
+            lines[-1] = joined
+    return [line for text in lines for line in paragraph(text, terminal)]
 
 
 def _loadbalancer_counts(status: messages.Status) -> tuple[Cell, Cell]:
@@ -252,14 +271,11 @@ def _agents(agents: Sequence[messages.Agent]) -> tuple[Cell]:
     voiceless = [agent for agent in agents if not agent["fresh"]]
     suspect = [agent for agent in agents if agent["suspect"]]
     text = f"{len(agents) - len(voiceless)} of {len(agents)} reporting"
+    if unheard := [agent["name"] for agent in voiceless if agent["age_seconds"] is None]:
+        text += f"; no report from {', '.join(unheard)} since this instance started"
     for agent in voiceless:
-        age_s = agent["age_seconds"]
-        how_long = (
-            "has never reported"
-            if age_s is None
-            else f"has no vote (last report {duration(age_s)} ago)"
-        )
-        text += f"; {agent['name']} {how_long}"
+        if (age_s := agent["age_seconds"]) is not None:
+            text += f"; {agent['name']} has no vote (last report {duration(age_s)} ago)"
     for agent in suspect:
         text += f"; {agent['name']} sees failures that the other agents do not"
     return ((text, "warn" if voiceless or suspect else ""),)
@@ -269,8 +285,9 @@ def _changes_summary(status: messages.Status) -> tuple[Cell]:
     pending, held = status["pending_changes"], status["held_changes"]
     if not pending and not held:
         return ("none pending",)
-    text = f"{pending:,} pending, {held:,} held"
-    return ((f"{text}; see dnslbctl changes" if held else text, "warn" if held else ""),)
+    counts = ((pending, "pending"), (held, "held for approval"))
+    text = ", ".join(f"{number:,} {state}" for number, state in counts if number)
+    return ((f"{text}; see dnslbctl changes", "warn" if held else ""),)
 
 
 def _zone(zone: messages.Zone, status: messages.Status) -> Cell:

@@ -30,7 +30,7 @@ from dnslbctl.output import (
     since,
     table,
 )
-from dnslbctl.pages.changes import SHOWN_MAX, changes_page
+from dnslbctl.pages.changes import SHOWN_MAX, addresses_per_cell, changes_page
 from dnslbctl.pages.endpoints import (
     checks_own_address,
     display_name,
@@ -61,6 +61,8 @@ def why_page(
     else:
         mark, tone = STATES[why["state"]]
         state = terminal.paint(f"[{terminal.mark(mark)} {why['state']}]", tone)
+        if why["published"] is not None and set(why["published"]) != set(why["desired"]):
+            state += f"  {terminal.paint('[DNS out of sync]', 'warn')}"
         lines = [f"{name}  {state}  at {clock(why['at'], now)}"]
     if why["sentence"] != why["frozen"]:
         lines += paragraph(_capital(why["sentence"]), terminal)
@@ -79,7 +81,7 @@ def why_page(
     ]
     if under_way:
         lines += ["", terminal.paint("changes in progress", "bold")]
-        lines += changes_page(under_way, now, terminal)
+        lines += changes_page(under_way, now, terminal, why.get("blockers", ()))
     well = []
     for endpoint in sort_endpoints(why["endpoints"], ["state"]):
         if urgency(endpoint) == RANK_HEALTHY and not in_past:
@@ -97,29 +99,40 @@ def why_page(
         lines += changes_page(newest, now, terminal)
     if why["history"]:
         lines += ["", terminal.paint("earlier decisions, newest first", "bold")]
-        earlier = [
-            (clock(one["at"], now), f"{one['sentence']} (desired: {addresses(one['desired'])})")
-            for one in reversed(why["history"][-_EARLIER_MAX:])
-        ]
-        lines += table(("", ""), earlier, terminal, indent=2)
+        lines += _decisions_table(why["history"][-_EARLIER_MAX:], now, terminal)
     return lines
+
+
+def _decisions_table(
+    history: Sequence[messages.PastDecision], now: str, terminal: Terminal
+) -> list[str]:
+    rows = []
+    for one in reversed(history):
+        desired = one["desired"]
+        fits = len(desired) <= addresses_per_cell(terminal)
+        cell = addresses(desired) if fits else f"{len(desired):,} addresses"
+        rows.append((clock(one["at"], now), cell, one["sentence"]))
+    return table(("TIME", "DESIRED", "REASON"), rows, terminal)
 
 
 def _wants_cname(why: messages.Why) -> bool:
     # Of all record values, only a CNAME target ends with a dot.
-    return any(value.endswith(".") for value in why["desired"])
+    values = [*why["desired"], *(endpoint["address"] for endpoint in why["endpoints"])]
+    return any(value.endswith(".") for value in values)
 
 
 def _no_records_label(why: messages.Why) -> str:
     """Name the record type that is absent, because the name may have records of another type."""
     if _wants_cname(why):
         return "no CNAME record"
-    return "no address records" if why["desired"] else "no records of the configured type"
+    return "no address records" if why["desired"] or why["endpoints"] else "no records"
 
 
 def _rule_label(why: messages.Why) -> str:
     if why["rule"] == "verdict" and _wants_cname(why):
         return "publish one healthy target"
+    if why["rule"] == "keep" and not why["desired"]:
+        return "no endpoint is healthy, so publish nothing new"
     return RULE_LABELS.get(why["rule"], why["rule"])
 
 
@@ -131,7 +144,7 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
     answered, sources = why.get("answered"), why.get("sources")
     rows: list[Sequence[Cell]] = [
         (
-            "in DNS" if answered is None else "written",
+            "in DNS" if answered is None else "in the zone",
             _no_records_label(why) if published == [] else addresses(published),
         ),
         ("desired", _desired_cell(published, desired)),
@@ -145,7 +158,7 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
     if why["plan_id"]:
         # Omit term 0: it belongs to a single instance, which has no leader elections.
         term = f" (leader term {why['term']})" if why["term"] else ""
-        rows.append(("in the log", f"plan={why['plan_id']}{term}"))
+        rows.append(("log", f"for the last change, search for plan={why['plan_id']}{term}"))
     elif in_past and why["term"]:
         rows.append(("term", str(why["term"])))
     if why["gate"]:
@@ -175,7 +188,7 @@ def _dns_presence(endpoint: messages.Endpoint, answered: list[str] | None) -> st
     """
     is_answered = endpoint["published"] if answered is None else endpoint["address"] in answered
     if endpoint["published"]:
-        return "in DNS" if is_answered else "written"
+        return "in DNS" if is_answered else "in the zone, but not served yet"
     return "still returned by a name server" if is_answered else ""
 
 

@@ -62,7 +62,11 @@ def words(found: ViewModel) -> tuple[str, str]:
             "voters 1/3, quorum unconfirmed",
             "1 of 3 voters up, 1 unknown; quorum 2 unconfirmed",
         ),
-        ((False, False), "voters 1/3, no quorum", "1 of 3 voters up; quorum 2 not met"),
+        (
+            (False, False),
+            "voters 1/3, no quorum",
+            "1 of 3 voters reachable from here; quorum 2 not met",
+        ),
     ],
 )
 def test_unobserved_member_is_not_counted_as_up(
@@ -77,7 +81,7 @@ def test_follower_shows_that_leader_reads_the_zones() -> None:
     found = ViewModel()
     found.apply(parsed(b"".join(snapshot_chunks(1, sight(picture())))))
     rows = RowFormatter(found, Terminal(width=120, colour=True, unicode=True))
-    for role, words in (("leader", "ago, 1 zone"), ("follower", "by fra-2 (the leader)")):
+    for role, words in (("leader", "ago, 1 zone"), ("follower", "known only to the leader fra-2")):
         found.status["role"] = role
         found.status["leader"] = {"id": "fra-2", "address": ""}
         lines = ["".join(text for text, _ in line) for line in overview(rows.picture, rows)]

@@ -41,7 +41,7 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
 
     async def hand(hands: Hands) -> None:
         told = "flapping    192.0.2.13 of www.example.org failed again soon after recovery"
-        await hands.until_shown("clients     are not sent to any failed address", told)
+        await hands.until_shown("impact      none: no failed address is in DNS", told)
 
     drive(daemon.path, hand)
 
@@ -53,9 +53,9 @@ def test_withdrawn_address_is_said_to_be_cached_until_its_ttl_has_passed(daemon:
     daemon.shown.show(picture(www, changes=(recent,)))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("clients     resolvers may still return 192.0.2.2")
+        await hands.until_shown("impact      resolvers may still return 192.0.2.2")
         daemon.shown.show(picture(www, changes=(expired,)))
-        await hands.until_shown("clients     are not sent to any failed address")
+        await hands.until_shown("impact      none: no failed address is in DNS")
 
     drive(daemon.path, hand)
 

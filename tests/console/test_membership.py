@@ -208,7 +208,7 @@ def test_form_shows_resulting_voter_count_and_quorum(daemon: Daemon) -> None:
         await add_voter(hands)
         await hands.until_shown(
             "voters 3 → 4, quorum 2 → 3",
-            "once it has joined, 3 of 4 voters up: 0 can fail (currently 0)",
+            "failure tolerance 0 → 0 (3 of 4 voters up once it has joined)",
             "4 voters have the same failure tolerance as 3",
             "a voter is unreachable; consider removing it first",
         )

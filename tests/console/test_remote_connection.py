@@ -85,7 +85,7 @@ def test_connection_errors_match_those_of_the_cli(member: Member, pki: Pki) -> N
         told = asyncio.run(why(nobody))
         assert told.startswith("cannot reach the daemon: connection refused at 127.0.0.1:1")
     wrong = RemoteClient(f"localhost:{member.port}", 10.0, alice(pki))
-    assert "does not match this host name" in asyncio.run(why(wrong))
+    assert "is not valid for that host name" in asyncio.run(why(wrong))
 
 
 def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: Pki) -> None:

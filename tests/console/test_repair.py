@@ -194,7 +194,7 @@ def test_one_key_shows_repair_commands_and_another_copies_them(daemon: Daemon) -
     daemon.shown.show(replace(CROWD, attention=(SILENT,)))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("x shows troubleshooting commands")
+        await hands.until_shown("x for troubleshooting commands")
         await hands.press("x")
         await hands.until_shown("on 192.0.2.53: start BIND", "> systemctl start named")
         await hands.press("y", "j", "y")
@@ -234,7 +234,7 @@ def test_unknown_alert_kind_gets_generic_repair_steps(daemon: Daemon) -> None:
     daemon.shown.show(replace(CROWD, attention=(about,)))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("x shows troubleshooting commands", "x Troubleshoot")
+        await hands.until_shown("x for troubleshooting commands", "x Troubleshoot")
         await hands.press("x")
         await hands.until_shown("look at the cable", "curl -vk", "https://192.0.2.12:443")
         await hands.until_shown("dnslbctl why api.example.org", "journalctl -u dnslb")
@@ -272,7 +272,7 @@ def test_the_drain_of_a_site_is_prolonged_from_its_row(daemon: Daemon) -> None:
     daemon.shown.show(replace(CROWD, attention=(about,), loadbalancers={"a": lb("a", endpoint)}))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("x opens the form to extend it")
+        await hands.until_shown("x to extend it")
         await hands.press("x")
         assert hands.forms == 1
         assert "site fra" in hands.text

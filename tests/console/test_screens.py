@@ -57,7 +57,7 @@ def test_panes_match_golden_screens_at_small_and_large_size(daemon: Daemon, elec
         await resize(hands, LARGE)
         await hands.press("2", "down", "down")
         await hands.until_shown(
-            "fra-1  ✓ up", "no fresh report; its last vote was up", "ttl 30  5f1c9a02"
+            "fra-1  ✓ up", "not reporting; its last vote was up", "ttl 30  5f1c9a02"
         )
         hold(hands, f"{election}-200")
         await resize(hands, SMALL)
@@ -76,7 +76,7 @@ def test_a_lost_voter_is_seen_beside_long_ids(daemon: Daemon) -> None:
         hold(hands, "long-80-3")
         await resize(hands, LARGE)
         assert "voters 2/3" in hands.rows()[0]
-        await hands.until_shown("no fresh report; its last vote was down", "ttl 30  5f1c9a02")
+        await hands.until_shown("not reporting; its last vote was down", "ttl 30  5f1c9a02")
         hold(hands, "long-200")
 
     drive(daemon.path, hand)
@@ -172,7 +172,7 @@ def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
         hands.console.clear_notifications()
         await hands.until(lambda: "told" not in hands.text)
         await resize(hands, LARGE)
-        await hands.until_shown("no fresh report; its last vote was")
+        await hands.until_shown("not reporting; its last vote was")
         hold(hands, "ascii-200")
         assert hands.text.isascii(), hands.text
 
@@ -230,11 +230,11 @@ def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> 
     daemon.shown.show(replace(CROWD, loadbalancers=lbs, gate="no full round yet"))
 
     async def hand(hands: Hands) -> None:
-        told = "3 failed addresses in DNS for 11m: shop.example.org and api.example.org"
+        told = "3 failed addresses in DNS for shop.example.org and api.example.org (max 11m)"
         await hands.until_shown(told, "no full round yet")
         just_died = replace(shop, down_since={"198.51.100.11": WALL - 2})
         daemon.shown.show(replace(CROWD, loadbalancers={shop.name: just_died}))
-        await hands.until_shown("clients     are being sent to 1 failed address")
+        await hands.until_shown("impact      clients get 1 failed address")
         assert "in DNS for" not in hands.text
 
     drive(daemon.path, hand)
@@ -364,10 +364,10 @@ def test_a_member_that_waits_says_what_to_do(daemon: Daemon) -> None:
 def test_key_hints_show_action_of_x_for_selected_row(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         shown = []
-        await hands.until_shown("next  x")
+        await hands.until_shown("press x")
         for _ in range(4):
             shown.append(hands.rows()[-1].partition("w Why")[0].strip())
-            assert bool(shown[-1]) == ("next  x" in hands.text)
+            assert bool(shown[-1]) == ("press x" in hands.text)
             await hands.press("down")
         assert shown == ["x Review", "x Troubleshoot", "x Release", ""]
 

@@ -184,7 +184,7 @@ def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
         "a1": {
             "vote": "unknown",
             "age_seconds": 100.0,
-            "message": "no fresh report; its last vote was up",
+            "message": "not reporting; its last vote was up",
         },
         "a2": {"vote": "unknown", "age_seconds": None, "message": "no report yet"},
         "a3": {"vote": "up", "age_seconds": 2.0, "message": ""},

@@ -47,7 +47,7 @@ def test_sync_of_one_zone_reports_only_that_zone() -> None:
     compared = "zone example.net was re-read and is in sync"
     assert settled(OLD, read, command=sync("example.net"))
     assert told(OLD, read, command=sync("example.net")) == (compared,)
-    assert told(OLD, read) == (compared, "zone example.org: it refused")
+    assert told(OLD, read) == (compared, "the sync of zone example.org failed: it refused")
 
 
 def test_error_of_another_name_is_not_given_as_reason() -> None:
@@ -94,7 +94,7 @@ def test_release_with_delete_explains_why_records_remain() -> None:
 
     about = row("warning", "drift", f"{name} A")
     assert "the change is in progress" in why(zones={OLD.name: well})
-    assert "zone example.org: it refused" in why(zones={OLD.name: OLD})
+    assert "not deleted yet: it refused" in why(zones={OLD.name: OLD})
     assert about.sentence in why(zones={OLD.name: well}, attention=(about,))
     assert "has not found the name's zone" in why(zones={OTHER.name: OTHER})
 
@@ -149,7 +149,23 @@ def test_override_that_leaves_the_address_in_dns_gives_the_reason() -> None:
     )
 
 
+def test_clear_does_not_report_a_down_address_as_recovered() -> None:
+    kept = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=(A,))
+    answer = RespondToCommand(1, True, "cleared", (kept.name,), (A,))
+    [line] = describe_result({}, picture(kept), Command("clear", (A,), "kim"), answer)
+    assert line.startswith(f"{A} is now in DNS for www.example.org, although it is down")
+
+
 def test_sync_does_not_call_a_zone_with_differing_records_in_sync() -> None:
-    www = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
-    (said,) = describe_result({}, picture(www, zones={"example.org": ANSWERED}), sync(), DONE)
-    assert "the records of www.example.org differ" in said
+    stale = lb("www.example.org", ep(f"tcp://{A}:80"), published=(), desired=(A,))
+    assert describe_result({}, picture(stale, zones={ANSWERED.name: ANSWERED}), sync(), DONE) == (
+        "zone example.org was re-read",
+        "dnslb is updating www.example.org to the desired records",
+    )
+
+
+def test_resume_lists_the_changes_that_will_be_written() -> None:
+    pending = change(state="pending")
+    status = picture(changes=(pending,))
+    [line] = describe_result({}, status, Command("resume", (), "kim"), DONE)
+    assert line == f"{pending.key} will be set to {', '.join(pending.after)}"

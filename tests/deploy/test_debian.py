@@ -189,7 +189,7 @@ systemctl daemon-reload && systemctl start dnslb
 """)
         wait(lambda: all(api.history for api in apis))
         # A failure before the existing records are adopted would be held for approval.
-        ready = (" 3 healthy\n", "6 addresses written")
+        ready = (" 3 healthy\n", "6 addresses in the zone")
         wait(lambda: all(text in host.run("dnslbctl status") for text in ready))
         host.run(f"systemctl stop web-{B}")
         wait(lambda: all(api.history[-1][www, "A"][1] == [A] for api in apis))

@@ -20,7 +20,7 @@ from dnslb.model.status import NO_PROVIDER, Status, ZoneView
 from dnslbctl.display_terms import override_target
 from dnslbctl.endpoint_filters import sort_endpoints
 from dnslbctl.output import Terminal, sanitize, time_left
-from dnslbctl.pages.changes import changes_page, last_write
+from dnslbctl.pages.changes import changes_page, last_write, no_changes_in_period
 from dnslbctl.pages.endpoints import display_name, endpoints_page
 from dnslbctl.pages.headline import headline
 from dnslbctl.pages.members import members_page
@@ -93,14 +93,12 @@ def test_down_addresses_still_served_are_reported_first() -> None:
     assert shown["dead_in_dns"]["of"] == [
         {"name": "www.example.org", "addresses": ["192.0.2.2"], "since": to_time(WALL - 90)}
     ]
-    told = "1 failed address in DNS for 1m30s: www.example.org"
-    assert status_page(shown, WIDE)[3] == told
-    told = (
-        "1 failed address still in the zone after 30s (name servers not verified): api.example.org"
-    )
+    told = "192.0.2.2 has been down for 1m30s but is in DNS for www.example.org"
+    assert status_page(shown, WIDE)[4] == told
+    told = "192.0.2.3 has been down for 30s but is in the zone for api.example.org"
     for zone in (UNASKED, replace(ANSWERED, silent=True)):
         unknown = status(picture(www, api, zones={"example.org": zone}))
-        assert status_page(unknown, WIDE)[3] == told
+        assert status_page(unknown, WIDE)[4] == told
 
 
 def paused(scope: str) -> OperatorState:
@@ -298,3 +296,18 @@ def test_voter_that_has_not_responded_since_the_election_degrades_the_headline()
     assert headline(status, [voter]).word == "HEALTHY", "older daemons omit `reached`"
     voter["reached"] = None
     assert headline(status, [voter]).word == "DEGRADED"
+
+
+def test_refused_change_is_listed_once_with_its_error_below() -> None:
+    why = why_message(TROUBLE, TROUBLE.loadbalancers["www.example.org"], NOW)
+    failed = next(one for one in why["changes"] if one["state"] == "failed")
+    failed["reason"] = "withdraws 192.0.2.2: 1 of 2 addresses healthy"
+    changes: Any = [{**failed, "state": "pending"}, failed]
+    page = " ".join(" ".join(changes_page(changes, AT, WIDE)).split())
+    assert page.count("192.0.2.2") == page.count("the provider refuses the key") == 1
+    assert "pending" in page
+    assert "refuses" not in str(changes_page(changes, AT, WIDE, ["the provider refuses the key"]))
+
+
+def test_empty_period_mentions_older_unfinished_changes() -> None:
+    assert "2 older changes are still pending or held" in no_changes_in_period(status(TROUBLE))

@@ -59,7 +59,7 @@ def test_effect_on_quorum_is_shown_before_the_removal_prompt(
     assert said.err.endswith("dnslbctl: x is not a member; the members are a, b, c\n")
     text = said.out
     assert text.index("voters 3 → 2, quorum 2 → 2") < text.index("Run remove_server b?")
-    assert "0 can fail (currently 1)" in text
+    assert "failure tolerance 1 → 0" in text
 
 
 @pytest.mark.parametrize(
@@ -73,6 +73,7 @@ def test_yes_flag_skips_the_removal_prompt(words: list[str], tmp_path: Path) -> 
         assert command.arguments == ("b", "0")
 
 
+ALREADY = "c is already a voter; nothing changed (3 voters, quorum 2)"
 TWO = replace(THREE, members=THREE.members[:2])
 DEMOTED = replace(THREE, members=(*TWO.members, replace(THREE.members[2], suffrage="nonvoter")))
 
@@ -80,11 +81,19 @@ DEMOTED = replace(THREE, members=(*TWO.members, replace(THREE.members[2], suffra
 @pytest.mark.parametrize(
     ("line", "before", "after", "summary"),
     [
-        ("add-voter c 127.0.0.1:2", TWO, THREE, "c added as a voter: 3 voters, quorum 2"),
-        ("add_nonvoter c 127.0.0.1:2", TWO, DEMOTED, "c added as a non-voter: 2 voters, quorum 2"),
-        ("add_voter c 127.0.0.1:2", THREE, THREE, "c is already a voter: 3 voters, quorum 2"),
-        ("demote-voter c -y", THREE, DEMOTED, "c demoted to a non-voter: 2 voters, quorum 2"),
-        ("remove_server c -y", THREE, TWO, "c removed from the cluster: 2 voters, quorum 2"),
+        ("add-voter c 127.0.0.1:2", TWO, THREE, "c was added as a voter (3 voters, quorum 2)"),
+        (
+            "add_nonvoter c 127.0.0.1:2",
+            TWO,
+            DEMOTED,
+            "c was added as a non-voter (2 voters, quorum 2)",
+        ),
+        ("add_voter c 127.0.0.1:2", THREE, THREE, ALREADY),
+        ("add_nonvoter c 127.0.0.1:2", THREE, THREE, ALREADY),
+        ("add_voter c 127.0.0.1:9", THREE, THREE, "add_voter c succeeded; see dnslbctl members"),
+        ("remove_server c -y", TWO, TWO, "c is not a member; nothing changed (2 voters, quorum 2)"),
+        ("demote-voter c -y", THREE, DEMOTED, "c was demoted to a non-voter (2 voters, quorum 2)"),
+        ("remove_server c -y", THREE, TWO, "c was removed from the cluster (2 voters, quorum 2)"),
         ("remove_server c -y", THREE, THREE, "remove_server c succeeded; see dnslbctl members"),
     ],
 )

@@ -133,7 +133,7 @@ def test_untrusted_member_certificate_is_rejected(
     )
     agent = pki.issue(CertificateRequest("stand-in", "agent"))
     for files, why in (
-        (elsewhere, "does not match this IP address"),
+        (elsewhere, "is not valid for that IP address"),
         (agent, "is not a member certificate"),
     ):
         with running(other := Member(tmp_path / f"{files.cert}"[-9:], files)):

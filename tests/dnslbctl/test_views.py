@@ -79,7 +79,7 @@ def test_why_for_an_address_lists_its_endpoints_in_json(capsys: pytest.CaptureFi
             "www.example.org is a load balancer, but drain takes an endpoint",
         ),
         ("drain ftp --reason x", 1, "no endpoint matches ftp"),
-        ("approve", 2, "approve requires ID...; dnslbctl changes lists them"),
+        ("approve", 2, "approve requires the id of a held change; dnslbctl changes lists them"),
         ("help drian", 2, "unknown command 'drian'; did you mean drain?"),
         (
             "endpoints --state dead",

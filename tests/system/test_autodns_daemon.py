@@ -91,7 +91,7 @@ def test_failover_takes_one_patch_and_three_calls(scene: Scene) -> None:
     scene.wait_applied()
     status = scene.stage.json("status")
     assert (status["provider"], status["fenced"]) == ("autodns", False)
-    assert "autodns, unfenced" in scene.stage.ctl("status").stdout
+    assert "autodns without fencing" in scene.stage.ctl("status").stdout
 
     def die() -> None:
         scene.stage.endpoints[0].down()

@@ -72,9 +72,8 @@ def describe_result(
             return ("a write that started before the pause is still in progress",)
         return ()
     if command.kind == "sync":
-        return tuple(
-            _describe_zone(status, status.zones[name]) for name in _synced(status, command)
-        )
+        zones = (status.zones[name] for name in _synced(status, command))
+        return tuple(line for zone in zones for line in _describe_zone(status, zone))
     if command.kind == "resume":
         return tuple(_describe_resumed(status))
     if command.kind == "release":
@@ -123,7 +122,11 @@ def _describe_address(
             return f"{shown} is still in DNS for {name}{_because(status, name)}"
         if withdraws:
             return f"{shown} stays in DNS for {name} despite the {command.kind}: {view.sentence}"
-        return f"{shown} {'is still' if was else 'is now'} in DNS for {name}"
+        text = f"{shown} {'is still' if was else 'is now'} in DNS for {name}"
+        mine = (one for one in view.endpoints if one.endpoint.address == address)
+        if all(one.counts_as == "dead" for one in mine):
+            return f"{text}, although it is down; see dnslbctl why {name}"
+        return text
     if wanted:
         return f"{shown} is not yet in DNS for {name}{_because(status, name)}"
     if was:
@@ -191,7 +194,7 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
         return why_held(change)
     zone = status.zones.get(view.zone or "")
     if zone is not None and zone.error is not None and name in (zone.refused or (name,)):
-        return f"zone {zone.name}: {zone.error}"
+        return zone.error
     if change is not None and change.state == "failed":
         return change.error or "the write failed"
     if status.gate is not None:
@@ -226,7 +229,7 @@ def _why_not_deleted(status: Status, name: str) -> str | None:
     if zone is None:
         return "dnslb has not found the name's zone at the provider"
     if zone.error is not None:
-        return f"zone {zone.name}: {zone.error}"
+        return zone.error
     return _why_paused(status, zone.name, name)
 
 
@@ -298,16 +301,23 @@ def _zones_of(status: Status, subject: str) -> list[str]:
     return [view.zone for view in views if view.zone is not None and view.zone in status.zones]
 
 
-def _describe_zone(status: Status, zone: ZoneView) -> str:
+def _describe_zone(status: Status, zone: ZoneView) -> Iterator[str]:
+    """Yield the result of a zone's sync, and what happens to the names that are out of sync."""
     if zone.error is not None:
-        return f"zone {zone.name}: {zone.error}"
-    names = (view.name for view in status.loadbalancers.values() if view.zone == zone.name)
-    if differing := [name for name in names if _why_out_of_sync(status, name)]:
-        return (
-            f"zone {zone.name} was re-read; the records of {join_limited(differing)} differ from "
-            "the desired ones (see dnslbctl changes)"
-        )
-    return f"zone {zone.name} was re-read and is in sync"
+        yield f"the sync of zone {zone.name} failed: {zone.error}"
+        return
+    differing: dict[str, list[str]] = {}
+    for view in status.loadbalancers.values():
+        if view.zone == zone.name and (why := _why_out_of_sync(status, view.name)):
+            differing.setdefault(why, []).append(view.name)
+    yield f"zone {zone.name} was re-read{'' if differing else ' and is in sync'}"
+    for why, names in differing.items():
+        if why == _IN_PROGRESS:
+            yield f"dnslb is updating {join_limited(names)} to the desired records"
+        elif why == _why_left_alone(status, names[0]):
+            yield why  # an alert's message, which includes the name
+        else:
+            yield f"DNS is not updated yet for {join_limited(names)}: {why}"
 
 
 def _describe_resumed(status: Status) -> Iterable[str]:

@@ -48,7 +48,7 @@ def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> s
         ):
             return f"{shown} stays in DNS for {view.name}: {view.sentence}"
         if is_in != is_wanted and (why := _why_stopped(status, view, address)) is not None:
-            return f"DNS cannot be updated for {view.name}: {why}"
+            return f"{shown} is {'still' if is_in else 'not yet'} in DNS for {view.name}: {why}"
     return None
 
 
@@ -200,10 +200,8 @@ def describe_propagation(
     unseen = [*_verification_gaps(status, answer)]
     if command.kind == "drain" and not _all_proxied(status, answer):
         end = "cached responses have expired"
-        return (
-            *unseen,
-            end if unseen else f"no name server returns the address any more, and {end}",
-        )
+        what = "the address" if len(answer.addresses) == 1 else "these addresses"
+        return (*unseen, end if unseen else f"no name server returns {what} any more, and {end}")
     return tuple(unseen) or ("all name servers return the updated records",)
 
 

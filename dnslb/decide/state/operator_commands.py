@@ -504,7 +504,7 @@ def _learn(command: Command, live: CommandContext) -> AcceptedCommand:
     name, found = to_qualified_name(subject), _resolve_load_balancers(subject, live)
     if not (visited := [one for one in found if live.balancers[one].lb.visits.servers]):
         raise CommandRefused(
-            f"{name} has no auto-detected check to learn again; its health checks are set in "
+            f"{name} has no auto-detected check to reset; its health checks are set in "
             "the configuration"
         )
     sentence = (
@@ -586,9 +586,7 @@ def _resolve_held_changes(command: Command, live: CommandContext) -> list[HeldCh
             found += returns
             continue
         if held is None and not _HELD_ID.fullmatch(id_):
-            raise CommandRefused(
-                f"{id_} matches no held change or pending failback; see dnslbctl changes"
-            )
+            raise CommandRefused(_explain_not_an_id(id_, command, live))
         if held is None:
             raise CommandRefused(
                 f"no held change has the id {id_}; it may have been applied or replaced already, "
@@ -596,6 +594,18 @@ def _resolve_held_changes(command: Command, live: CommandContext) -> list[HeldCh
             )
         found.append(held)
     return found
+
+
+def _explain_not_an_id(subject: str, command: Command, live: CommandContext) -> str:
+    """Return the error for an argument that selects nothing, suggesting its name's held change."""
+    prefix = f"{subject.lower().rstrip('.')}."
+    for held in live.held.values():
+        if f"{plain_name(held.lb)}.".startswith(prefix):
+            return (
+                f"{subject} is not a change id; for the held change of {held.lb}, run "
+                f"dnslbctl {command.kind} {held.id}"
+            )
+    return f"{subject} matches no held change or pending failback; see dnslbctl changes"
 
 
 def _held_failbacks(subject: str, live: CommandContext) -> list[HeldChange]:

@@ -84,13 +84,12 @@ def _describe_quorum_change(
     n, lost = len(before), sum(map(is_unreachable, before))
     q, q_after = quorum(n), quorum(count_after) if count_after else 0
     alive = count_after - lost_after
-    condition = "once it has joined, " if count_after > n else ""
+    condition = " once it has joined" if count_after > n else ""
+    spare = alive - q_after
+    effect = f"failure tolerance {max(n - lost - q, 0)} → {spare}" if spare >= 0 else "no quorum"
     lines = [
         text_line(f"voters {n} → {count_after}, quorum {q} → {q_after}"),
-        text_line(
-            f"{condition}{alive} of {count_after} voters up: "
-            f"{_describe_tolerance(alive - q_after)} (currently {max(n - lost - q, 0)})"
-        ),
+        text_line(f"{effect} ({alive} of {count_after} voters up{condition})"),
     ]
     if count_after and count_after % 2 == 0:
         lines.append(
@@ -100,10 +99,6 @@ def _describe_quorum_change(
             )
         )
     return lines
-
-
-def _describe_tolerance(spare: int) -> str:
-    return f"{spare} can fail" if spare >= 0 else "no quorum"
 
 
 def _parse_previous_index(values: Mapping[str, str]) -> tuple[str, str, Line]:
