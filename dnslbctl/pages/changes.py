@@ -160,9 +160,10 @@ def _describe_lagging_server(lag: messages.LaggingServer, at: str) -> str:
     names = ", ".join(lag["names"])
     if (more := lag["count"] - len(lag["names"])) > 0:
         names += f" and {more:,} more"
-    how = "unconfirmed" if lag["silent"] else "missing"
+    how = "unverified" if lag["silent"] else "out of date"
     age = since(lag["since"], at)
-    return f"{lag['server']} {lag['sentence']}; changes to {names} have been {how} there for {age}"
+    verb = "has" if lag["count"] == 1 else "have"
+    return f"{lag['server']} {lag['sentence']}; {names} {verb} been {how} there for {age}"
 
 
 # --------------------------------------------------------------------------------- for both
