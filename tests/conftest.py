@@ -65,6 +65,14 @@ def _with_all_marks() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True, scope="session")
+def _no_curl_ca_bundle() -> Iterator[None]:
+    """Unset the machine's CURL_CA_BUNDLE, which would override a test's SSL_CERT_FILE."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("CURL_CA_BUNDLE", raising=False)
+        yield
+
+
+@pytest.fixture(autouse=True, scope="session")
 def _no_resolver() -> Iterator[None]:
     """No test asks the machine's resolver for a name: the question leaves the machine, and the
     answer depends on where it stands. A daemon that a test starts has to be told whom to ask."""

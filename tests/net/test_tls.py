@@ -164,7 +164,6 @@ def test_default_trust_store_honours_curl_environment_variables(
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(server_files.ca))
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path / "none"))
-    monkeypatch.delenv("CURL_CA_BUNDLE", raising=False)
     assert trusted() == 1
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "none"))
     assert trusted() == 0

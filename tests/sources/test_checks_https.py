@@ -169,7 +169,6 @@ def test_empty_system_trust_store_yields_unknown(
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "none"))
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
-    monkeypatch.delenv("CURL_CA_BUNDLE", raising=False)
     with pytest.raises(CheckFailed) as caught:
         TrustStore().context()
     assert outcome(caught.value.result) == (

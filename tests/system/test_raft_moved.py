@@ -21,7 +21,7 @@ def step(cluster: Cluster, name: str) -> str:
 def is_recorded(cluster: Cluster, name: str) -> bool:
     """Does what the status of this member advises; whether the cluster has its new address. The
     advice may be a moment old, from before the leadership moved."""
-    for command in filter(None, step(cluster, name).split("; then ")):
+    for command in filter(None, step(cluster, name).removeprefix("run ").split("; then ")):
         cluster.ctl(name, *command.split()[1:])
     known = cluster.ctl(name, "raft", "get_configuration").stdout
     return f'id: "{name}" address: "{cluster[name].address}"' in known

@@ -163,9 +163,14 @@ def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: Star
         stage.wait(lambda: "not-published" not in kinds(stage))
         stage.wait(lambda: "dnslb_zone_server_lagging{" not in metrics(stage))
         drain = ("drain", "192.0.2.2", "--reason", "new disk", "--wait")
-        early = stage.ctl(*drain, "--timeout", "2")
-        assert early.returncode == 1, "the server may not be stopped yet"
-        assert f"127.0.0.1:{second.port}" in early.stderr
+
+        def timeout_names_the_secondary() -> bool:
+            """On a busy machine, the first attempt can time out before the servers are queried."""
+            early = stage.ctl(*drain, "--timeout", "2")
+            assert early.returncode == 1, "the server may not be stopped yet"
+            return f"127.0.0.1:{second.port}" in early.stderr
+
+        stage.wait(timeout_names_the_secondary)
         second.rndc("retransfer", "example.org")
         assert stage.ctl(*drain).returncode == 0
     finally:
