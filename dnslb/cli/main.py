@@ -113,7 +113,7 @@ def _report_problems(problems: ConfigProblems) -> None:
         _print_error(f"dnslb: {problem}")
     for warning in problems.warnings:
         _print_error(f"dnslb: warning: {warning}")
-    if any(problem.place == "--election" for problem in problems.problems):
+    if any(problem.place == "--election" and not problem.file for problem in problems.problems):
         _print_error(
             "dnslb: to get started, see 'dnslb --help', or try 'dnslb demo', which needs no "
             "configuration"

@@ -79,7 +79,7 @@ def _file_flags(document: Document, findings: ProblemCollector) -> dict[str, Raw
             given[flag.name] = RawValue((value,), FromFile(document, (key,)))
     for path, value in _pop_misplaced_keys(document):
         findings.error(
-            document.place(path), "is a top-level key; move it above the first [table] header"
+            document.place(path), "this is a top-level key; move it above the first [table] header"
         )
         given.setdefault(
             FLAGS_BY_KEY[str(path[-1])].name, RawValue((value,), FromFile(document, path))

@@ -150,7 +150,7 @@ def _read(
             read_value(flag, given, own, environ, findings)
         elif key in FLAGS_BY_KEY and key != Config.provider.key:
             findings.error(
-                origin.place(key), "is a top-level key; move it above the first [table] header"
+                origin.place(key), "this is a top-level key; move it above the first [table] header"
             )
         else:
             where = unknown_key_hint(key, (TYPE, "zones", OCTODNS, *PROVIDER_FLAGS))

@@ -356,8 +356,8 @@ class PolicyKeys:
         "when-all-down",
         choice(*ALL_DOWN_POLICIES),
         None,
-        "what to publish when all endpoints are unhealthy: `keep` the current records, `all` "
-        "addresses (fail open), the `fallback` addresses, or `none`",
+        "what to publish if all endpoints are down: `keep` (current and recently withdrawn "
+        "addresses), `all` (fail open), `fallback`, or `none`",
     )
     failback = Flag[Any](
         "failback",

@@ -381,7 +381,9 @@ class HttpApi:
         length_max = DETAIL_LENGTH_MAX if found.detail else ERROR_LENGTH_MAX
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
         words = Scrubber(used.hidden)(found.detail or answer.body.decode(errors="replace"))
-        if shown := " ".join(escape_unprintable(words[: 4 * length_max]).split())[:length_max]:
+        if not found.detail and words.lstrip()[:14].lower().startswith(("<!doctype html", "<html")):
+            said += " (the response is an HTML page, not an API response)"
+        elif shown := " ".join(escape_unprintable(words[: 4 * length_max]).split())[:length_max]:
             said += f" ({shown})"
         if found.advice:
             said += f"; {found.advice}"

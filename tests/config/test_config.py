@@ -55,14 +55,14 @@ def test_top_level_key_inside_a_table_gets_advice_to_move_it(loader: Loader, tab
     endpoints = 'endpoints = ["http://192.0.2.1:80"]\n' if "www" in table else ""
     problems = loader.problems(f'{table}\n{endpoints}owner-id = "one"\n')
     assert [problem.partition("owner-id: ")[2] for problem in problems] == [
-        "is a top-level key; move it above the first [table] header"
+        "this is a top-level key; move it above the first [table] header"
     ]
 
 
 def test_top_level_list_under_lb_is_not_taken_for_a_load_balancer(loader: Loader) -> None:
     problems = loader.problems('[lb]\netcd = ["http://10.0.0.1:2379"]\n')
     assert (
-        "dnslb.toml:2: lb.etcd: is a top-level key; move it above the first [table] header"
+        "dnslb.toml:2: lb.etcd: this is a top-level key; move it above the first [table] header"
         in problems
     )
 

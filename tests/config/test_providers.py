@@ -78,7 +78,7 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
         ),
         (
             f"{INTERNAL}port = 1",
-            "5: provider.internal.port: is a top-level key; move it above the first [t",
+            "5: provider.internal.port: this is a top-level key; move it above the first [t",
         ),
         (f"{LBS}{INTERNAL}", '2: lb."www.example.org": is not in any provider\'s zones; add'),
     ],

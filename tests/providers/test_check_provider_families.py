@@ -36,4 +36,4 @@ async def test_check_provider_requires_only_the_address_families_in_use(
     findings = [finding for finding in findings if finding.level != "ok"]
     assert [finding.subject for finding in findings] == [f"{name}.{ZONE}" for name in standbys]
     for finding in findings:
-        assert f"refuses to change the AAAA records of {finding.subject}" in finding.sentence
+        assert f"to update the AAAA records of {finding.subject}" in finding.sentence

@@ -127,7 +127,7 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     before = file.read_text()
     (untested,) = await check_provider(config, clock)
     assert (untested.level, file.read_text()) == ("info" if command else "warning", before)
-    expected = "reloading has not been tested" if command else "no file-reload-command is set"
+    expected = "does not test zone reloading" if command else "no file-reload-command is set"
     assert expected in untested.sentence
 
     publication = make_provider_bundle(config, clock, beside=True)

@@ -339,7 +339,8 @@ async def test_a_policy_without_the_marker_says_which_grant_is_missing(named: St
     options = 'update-policy { grant "dnslb-key." zonesub A AAAA; };'
     async with provider_on(named(NamedZone(ZONE, "", options))) as provider:
         with pytest.raises(
-            ProviderRefusal, match=r'{ grant "dnslb-key." name _dnslb.example.org. TXT; }'
+            ProviderRefusal,
+            match=r'marker .* add .grant "dnslb-key." name _dnslb.example.org. TXT;',
         ):
             await fence_of(provider).take(ZONE, TOKEN)
 

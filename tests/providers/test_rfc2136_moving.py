@@ -106,7 +106,7 @@ async def test_denied_update_advises_reload_if_the_key_file_has_changed(
     await provider.fence.take(ZONE, TOKEN)
     reading = await provider.read(ZONE, frozenset({WWW}))
     write = await provider.prepare(plan(reading, a(WWW, "192.0.2.2")), TOKEN)
-    with pytest.raises(ProviderRefusal, match=r"^the server .* refuses to change .*[^.]$"):
+    with pytest.raises(ProviderRefusal, match=r"^the server .* does not allow .*[^.]$"):
         await write.send()
     await write.aclose()
     file.write_text(key_statement(new))

@@ -28,11 +28,10 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(named: Star
     before = server.serial(ZONE), server.records(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
     sentence = await provider.rehearse(ZONE, NAMES)
-    assert sentence.startswith(
-        "the server lets the key 'dnslb-key' change the records of 450 names and the "
-        "ownership marker (tested without a real write"
+    assert sentence == (
+        "the server allows the key 'dnslb-key' to update the records of 450 names and the "
+        "ownership marker"
     )
-    assert "add --canary NAME" in sentence
     assert (server.serial(ZONE), server.records(ZONE)) == before
     await provider.aclose()
 
@@ -42,7 +41,7 @@ async def test_the_one_name_that_is_denied_is_found(named: StartNamed) -> None:
     before = server.serial(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
     with pytest.raises(
-        ProviderRefusal, match=r"^cannot update n321\.example\.org: the server .* refuses"
+        ProviderRefusal, match=r"^the server .* does not allow .* to update n321\.example\.org "
     ):
         await provider.rehearse(ZONE, NAMES)
     assert server.serial(ZONE) == before

@@ -59,7 +59,7 @@ async def test_name_below_a_dname_is_shown_as_an_alias(named: StartNamed) -> Non
 
 async def test_delegated_name_is_no_name_of_the_zone(named: StartNamed) -> None:
     provider = provider_of(named(NamedZone(ZONE, RECORDS)))
-    with pytest.raises(ProviderRefusal, match=f"NS or DNAME record of cut.{ZONE}"):
+    with pytest.raises(ProviderRefusal, match=f"cut.{ZONE} is delegated by an NS or DNAME"):
         await provider.find_zone(BELOW)
     await provider.aclose()
 

@@ -85,7 +85,7 @@ async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) ->
             server,
             write(provider, AFTER),
             ProviderRefusal,
-            "for unsigned requests",
+            "an unsigned update",
             "bind-key-file",
         )
 
@@ -101,7 +101,7 @@ async def test_update_allowed_by_source_address_needs_no_key(named: StartNamed) 
 async def test_refusal_by_static_zone_suggests_an_update_policy(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD, ""))
     async with provider_on(server) as provider:
-        policy = 'update-policy { grant "dnslb-key." zonesub A AAAA;'
+        policy = 'update-policy includes \'grant "dnslb-key." zonesub A AAAA;'
         for deed in (carry_out(provider, blind_plan()), fence_of(provider).take(ZONE, TOKEN)):
             await assert_refused(server, deed, ProviderRefusal, policy, "'dnslb-key'")
 
@@ -115,10 +115,10 @@ async def test_refusal_for_ungranted_name_suggests_the_missing_grant(named: Star
             server,
             write(provider, AFTER),
             ProviderRefusal,
-            "although it accepts updates",
+            f"does not allow the key 'dnslb-key' to update {WWW}",
             "update-policy",
         )
-        right = f'update-policy {{ grant "dnslb-key." name {WWW}. A AAAA; }}'
+        right = f"add 'grant \"dnslb-key.\" name {WWW}. A AAAA;' to the update-policy"
         await assert_refused(server, write(provider, AFTER), ProviderRefusal, right)
         await write(provider, a(f"api.{ZONE}", "192.0.2.1"))
 

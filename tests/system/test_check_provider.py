@@ -82,7 +82,8 @@ def test_healthy_provider_passes_and_is_not_modified(check: Check) -> None:
     assert re.search(rf"ok +{ZONE}: the ownership marker is ours \(epoch 1700000000, term 0\)", out)
     assert re.search(r"clock skew is within 2 s", out)
     is_bind = isinstance(ground, BindGround)
-    assert ("the server lets the key 'dnslb-key' change" in out) == is_bind
+    assert ("the server allows the key 'dnslb-key' to update" in out) == is_bind
+    assert "add --canary NAME" in out
     assert ("unfenced" in out) != is_bind
     assert ground.version() == before
 
@@ -128,7 +129,7 @@ def test_a_policy_that_would_refuse_is_seen_without_writing(
     before = ground.version()
     (error,) = check.errors()
     assert error.startswith(f"api.{ZONE}: cannot fail over: ")
-    assert f"refuses to change the A records of api.{ZONE}" in error
+    assert f"to update the A records of api.{ZONE}" in error
     assert f'grant "dnslb-key." name api.{ZONE}. A AAAA;' in error
     assert ground.version() == before
 
@@ -139,7 +140,7 @@ def test_policy_without_a_marker_grant_is_an_error(
     policy = 'update-policy { grant "admin-key." zonesub ANY; grant "dnslb-key." zonesub A AAAA; };'
     check = Check(BindGround(tmp_path, named, policy), tmp_path, capsys)
     (error,) = check.errors()
-    assert f'{{ grant "dnslb-key." name _dnslb.{ZONE}. TXT; }}' in error
+    assert f"add 'grant \"dnslb-key.\" name _dnslb.{ZONE}. TXT;'" in error
     assert check.errors("-bind-ownership=off") == []
 
 
@@ -293,7 +294,8 @@ def test_a_canary_that_the_policy_refuses_says_so_once(
     assert code == 1
     troubled = [f for f in shown["findings"] if f["level"] != "ok"]
     assert [f["subject"] for f in troubled] == [CANARY]
-    assert "refuses to change" in troubled[0]["sentence"]
+    assert f"to update {CANARY} (REFUSED)" in troubled[0]["sentence"]
+    assert not any("--canary" in finding["sentence"] for finding in shown["findings"])
     assert shown["canary"]["left"] is None
     assert check.ground.markers() == []
 

@@ -231,7 +231,7 @@ def _summary(
     checks = {e.monitor for lb in config.loadbalancers for e in lb.as_written}
     places = sorted(discovery_sources(config.loadbalancers))
     endpoints = _count(config.endpoints_total, "static endpoint" if places else "endpoint")
-    counted = f"{lbs} with {endpoints} and {_count(len(checks), 'distinct check')}"
+    counted = f"{lbs} ({endpoints}, {_count(len(checks), 'distinct check')})"
     rows = [
         ("instance", f"{config.instance_id}, election {config.election}"),
         ("load balancers", counted),

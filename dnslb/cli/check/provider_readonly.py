@@ -124,7 +124,8 @@ class ReadOnlyProviderCheck:
         try:
             reading = await self._provider.read(zone, frozenset(names), configured=configured)
         except ProviderError as error:
-            self._report_finding(ProviderFinding("error", zone, str(error)))
+            sentence = str(error).removeprefix(f"{zone} ")  # The subject already names the zone.
+            self._report_finding(ProviderFinding("error", zone, sentence))
             return
         blocked: set[str] = set()
         proxied = (lb for lb in self._config.loadbalancers if lb.name in reading.proxied)
@@ -147,16 +148,19 @@ class ReadOnlyProviderCheck:
                 await check_marker_owner(self._publication.fence, zone, self._config.owner_id)
             )
         if names:
-            await self._check_write_permission(zone, names)
+            await self._check_write_permission(zone, names, has_canary=has_canary)
             finding = await check_untested_precondition(self._publication, zone)
             will_reload = has_canary and self._config.file is not None
             if finding and not (will_reload and finding.level == "info"):
                 self._report_finding(finding)
 
-    async def _check_write_permission(self, zone: str, names: list[str]) -> None:
+    async def _check_write_permission(
+        self, zone: str, names: list[str], *, has_canary: bool
+    ) -> None:
         if self._publication.rehearse is None:
+            is_marked = self._publication.fence is not None
             self._report_finding(
-                _write_untested_finding(zone, is_marked=self._publication.fence is not None)
+                _write_untested_finding(zone, is_marked=is_marked, has_canary=has_canary)
             )
             return
         try:
@@ -164,6 +168,8 @@ class ReadOnlyProviderCheck:
         except ProviderError as error:
             self._report_finding(ProviderFinding("error", zone, str(error)))
         else:
+            if not has_canary and self._config.file is None:
+                sentence += "; to test a real write, add --canary NAME"
             self._report_finding(ProviderFinding("ok", zone, sentence))
 
     def _is_cname(self, name: str) -> bool:
@@ -239,13 +245,14 @@ async def check_marker_owner(fence: Fence, zone: str, owner_id: str | None) -> P
     return ProviderFinding("error", zone, sentence)
 
 
-def _write_untested_finding(zone: str, *, is_marked: bool) -> ProviderFinding:
+def _write_untested_finding(zone: str, *, is_marked: bool, has_canary: bool) -> ProviderFinding:
     """Return the finding that write permission cannot be tested without writing."""
     untested = "write permission was not tested (add --canary NAME to test it)"
+    if has_canary:
+        untested = "write permission is tested only for the canary name"
     if is_marked:
-        return ProviderFinding(
-            "ok", zone, f"{untested}; a running dnslb tests it when it writes the ownership marker"
-        )
+        later = "a running dnslb tests this zone when it writes the ownership marker"
+        return ProviderFinding("ok", zone, f"{untested}; {later}")
     sentence = (
         f"{untested}; ownership markers are not in use, so a missing permission would go "
         "unnoticed until the first DNS update"

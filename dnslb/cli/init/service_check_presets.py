@@ -247,7 +247,7 @@ REQUESTS = (
 """The requests in the order in which they are tried."""
 ANY_RESPONSE = ServiceCheck(
     "tcp",
-    "by sending a line of text and accepting any response (its protocol was not recognized)",
+    "with a generic TCP request that accepts any response, because its protocol was not detected",
     MAY_BE_LOGGED,
     VERSION.text,
     coverage="This detects only a stopped or hung server. For a web server, use http:// or "

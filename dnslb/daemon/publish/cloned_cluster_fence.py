@@ -105,7 +105,7 @@ class EpochCheckingFence:
         except StoreError as error:
             why = f"--raft-new-epoch cannot raise the epoch yet: {error}"
         raise ProviderTemporary(
-            f"{zone} is not updated yet, because another cluster wrote its ownership marker "
+            f"{zone} is not updated yet, because another installation wrote its ownership marker "
             f"(epoch {held.epoch}; this cluster has epoch {token.epoch}): {why}"
         )
 
@@ -115,10 +115,10 @@ class EpochCheckingFence:
         if held.epoch in (token.epoch, NOBODYS_EPOCH):
             return
         raise ProviderRefusal(
-            f"another cluster wrote the ownership marker of {zone} (owner {held.owner_id!r}, "
-            f"epoch {held.epoch}; this cluster has epoch {token.epoch}), so dnslb does not "
-            "update that zone. If this cluster replaces the other one, stop the old cluster and "
-            f"run 'dnslb fence reset {zone} --config FILE'. If this member lost its data and "
+            f"another installation with the same owner id {held.owner_id!r} holds the ownership "
+            f"marker (epoch {held.epoch}, not {token.epoch}), so dnslb does not update {zone}. If "
+            "this cluster replaces that installation, stop the old one and run "
+            f"'dnslb fence reset {zone} --config FILE'. If this member lost its data and "
             "bootstrapped by mistake, move its state directory away and start it without "
             "--raft-bootstrap"
         )

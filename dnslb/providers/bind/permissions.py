@@ -85,7 +85,7 @@ async def denied_rrsets(
 def _denial_blocker(link: DnsServerClient, zone: str, name: str, rtypes: Sequence[str]) -> Blocker:
     server = link.server
     records = f"the {' and '.join(rtypes)} records of {name}"
-    cause = f"the server {server} refuses to change {records} for {server.key_description}"
+    cause = f"the server {server} does not allow {server.key_description} to update {records}"
     if server.key is None:
         return Blocker(
             cause, "set bind-key-file to a TSIG key that is allowed to change these records"
@@ -135,10 +135,21 @@ async def check_permission(
         try:
             await check_permission(link, zone, names, marked=False)
         except ProviderRefusal:  # Address updates are refused too, not only the marker.
-            error = await _probe_marker(link, zone, []) or error
-        raise error
+            raise await _probe_marker(link, zone, []) or error from None
+        raise await _missing_grant(link, zone, marker_name(zone), error) or error
     for at in range(0, len(names), NAMES_MAX):
         await _check_names(link, zone, names[at : at + NAMES_MAX])
+
+
+async def _missing_grant(
+    link: DnsServerClient, zone: str, name: str, error: ProviderError
+) -> ProviderError | None:
+    """Return a more exact error than ``error`` if the zone accepts updates, but not of ``name``."""
+    if not isinstance(error, KeyRefused) or await _refusal(link, zone, DynamicUpdate(zone)):
+        return None
+    return update_error(
+        link.server, zone, dns.rcode.REFUSED, marked=False, rehearsed=True, names=[name]
+    )
 
 
 async def _probe_marker(
@@ -160,7 +171,8 @@ async def _check_names(link: DnsServerClient, zone: str, names: Sequence[str]) -
             raise error
         refusal = error
     if len(names) == 1:
-        raise type(refusal)(f"cannot update {names[0]}: {refusal}") from refusal
+        missing = await _missing_grant(link, zone, names[0], refusal)
+        raise missing or type(refusal)(f"cannot update {names[0]}: {refusal}") from refusal
     half = len(names) // 2
     await _check_names(link, zone, names[:half])
     await _check_names(link, zone, names[half:])

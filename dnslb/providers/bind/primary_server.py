@@ -230,8 +230,8 @@ def update_error(
     - ``rtypes``: the record types that the update changed.
     """
     if rcode == dns.rcode.REFUSED:
-        policy = _suggested_grants(server, zone, names, granted_types(rtypes), marked=marked)
-        return KeyRefused(_refused_message(server, zone, policy, rehearsed=rehearsed))
+        grants = _suggested_grants(server, zone, names, granted_types(rtypes), marked=marked)
+        return KeyRefused(_refused_message(server, zone, grants, names if rehearsed else ()))
     if rcode == dns.rcode.NOTAUTH:
         return _not_authoritative(server, zone)
     if rcode == dns.rcode.NOTIMP:
@@ -354,8 +354,8 @@ def invalid_hostname_error(server: PrimaryServer, zone: str, name: str) -> Provi
 
 def delegation_error(server: PrimaryServer, name: str, cut: str, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
-        f"{name} is below the NS or DNAME record of {cut} in {zone}, so the server {server} does "
-        f"not serve it; set bind-server to the primary of {cut}, or add a [provider.NAME] table "
+        f"{cut} is delegated by an NS or DNAME record in {zone}, so the server {server} does not "
+        f"serve {name}; set bind-server to the primary of {cut}, or add a [provider.NAME] table "
         "for that primary"
     )
 
@@ -380,19 +380,28 @@ def _suggested_grants(
     return " ".join(f'grant "{key}." {right};' for right in rights)
 
 
-def _refused_message(server: PrimaryServer, zone: str, policy: str, *, rehearsed: bool) -> str:
-    who = f"the server {server} refuses to change {zone} for {server.key_description}"
-    who += " (REFUSED)"
+def _refused_message(server: PrimaryServer, zone: str, grants: str, denied: Collection[str]) -> str:
+    """Return the message for a refused update.
+
+    ``denied`` has the names in the update, or is empty if the zone may refuse every update.
+    """
     if server.key is None:
-        return f"{who}; set bind-key-file to a TSIG key that the zone's 'update-policy' allows"
-    if rehearsed:
         return (
-            f"{who}, although it accepts updates in general; check that the zone has "
-            f"'update-policy {{ {policy} }};' in named.conf, and is not frozen ('rndc thaw {zone}')"
+            f"the server {server} refused an unsigned update of {zone} (REFUSED); set "
+            "bind-key-file to a TSIG key that the zone's 'update-policy' allows"
         )
+    if not denied:
+        return (
+            f"the server {server} refused an update of {zone} signed with {server.key_description} "
+            f"(REFUSED); if the zone is frozen, run 'rndc thaw {zone}'; otherwise check that it is "
+            f"a primary, not a secondary, and that its update-policy includes '{grants}'"
+        )
+    what = min(denied) if len(denied) == 1 else f"at least one of {len(denied)} names in {zone}"
+    if what == marker_name(zone):
+        what = f"the ownership marker {what}"
     return (
-        f"{who}; check that the zone has 'update-policy {{ {policy} }};' in named.conf, is not "
-        f"frozen ('rndc thaw {zone}'), and is a primary, not a secondary"
+        f"the server {server} does not allow {server.key_description} to update {what} (REFUSED); "
+        f"add '{grants}' to the update-policy of {zone}"
     )
 
 

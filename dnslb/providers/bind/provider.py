@@ -313,10 +313,7 @@ class Rfc2136Provider:
             await check_permission(self._link, zone, sorted(names), marked=marked)
         what = "the records of " + ("1 name" if len(names) == 1 else f"{len(names)} names")
         what += " and the ownership marker" if marked else ""
-        return (
-            f"the server lets {self._link.server.key_description} change {what} (tested without "
-            "a real write; add --canary NAME to test one)"
-        )
+        return f"the server allows {self._link.server.key_description} to update {what}"
 
     async def caveat(self, zone: str) -> Caveat | None:
         """If ``zone`` uses DNSSEC, return a warning that only a real write can show whether the

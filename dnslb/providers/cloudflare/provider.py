@@ -280,7 +280,4 @@ class CloudflareProvider(HostedProvider):
         except (ProviderConflict, ProviderRefusal) as error:
             if http_api.is_denied(error) or http_api.http_status_of(error) not in (400, 404):
                 raise
-        return (
-            "Cloudflare authorized a test request that changes nothing (add --canary NAME to test "
-            "a real write)"
-        )
+        return "Cloudflare authorized a test request that changes nothing"

@@ -54,9 +54,8 @@ class BatchConditionProbe:
             if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
                 return ConditionResult(
                     "holds",
-                    f"fencing works in this test: {who} refused a write that imitated a stalled "
-                    "former leader. dnslb cannot guarantee this, so it still reports the provider "
-                    "as unfenced",
+                    f"{who} itself also refused a stale write; this protection is best effort, "
+                    "so dnslb still reports the provider as unfenced",
                 )
         return ConditionResult(
             "ignored",

@@ -267,8 +267,8 @@ class ZoneFileProvider:
         """
         await trio.lowlevel.checkpoint()
         return (
-            f"dnslb has permission to replace {self._path(zone)}; to check that name servers can "
-            "load it, run named-checkzone"
+            f"dnslb has permission to replace {self._path(zone)}; this does not show that the "
+            "file is valid (use named-checkzone)"
         )
 
     async def caveat(self, zone: str) -> Caveat:

@@ -325,4 +325,4 @@ def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
         where = "" if os.sep in command.program else " in the PATH of this shell"
         text = f"file-reload-command {command.program!r} is not an executable program{where}"
         return Caveat(text, is_warning=True)
-    return Caveat(f"zone reloading has not been tested; {test}")
+    return Caveat(f"this command does not test zone reloading; {test}")

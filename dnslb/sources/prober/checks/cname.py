@@ -126,7 +126,8 @@ class TargetResolver:
         self._targets.setdefault(name, {})[target] = monitor.host, monitor.port
         found = await self._resolve(target, waiting)
         if name in found.aliases:
-            return _unresolved(f"{target} points back to {name}, which would be a CNAME loop")
+            shown = target.removesuffix(".")
+            return _unresolved(f"{shown} points back to {name}, which would be a CNAME loop")
         if result := await self._find_wildcard_loop(name, target, found, waiting):
             return result
         if result := await self._result_without_addresses(name, target, found, waiting):
@@ -162,8 +163,8 @@ class TargetResolver:
         # Another target resolves, but the resolver may have only just recovered. Report this host
         # as down only if a later lookup of it fails too.
         elif cached.queried_at > cached.others_resolved_at.setdefault(name, mono_s()):
-            return _unresolved(f"{host} {found.error}")
-        return not_checked(f"{host} {found.error}")
+            return _unresolved(f"{host.removesuffix('.')} {found.error}")
+        return not_checked(f"{host.removesuffix('.')} {found.error}")
 
     async def _resolves_any(self, name: str, since: float, waiting: _Waiting) -> bool:
         """Return whether a target of ``name`` resolved in a lookup that started after ``since``.
