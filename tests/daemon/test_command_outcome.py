@@ -114,6 +114,15 @@ def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
     assert said[1].startswith(f"DNS is not updated yet for {names[1]}: ")
 
 
+def test_site_drain_reports_changed_addresses_outside_the_site() -> None:
+    both = (A, "192.0.2.2")
+    www = lb("www.example.org", ep(f"tcp://{A}:80"), published=both, desired=both)
+    drain = Command("drain", ("site:fra",), "kim")
+    answer = RespondToCommand(1, True, "", (www.name,), (A,))
+    said = describe_result({www.name: (A,)}, picture(www), drain, answer)
+    assert said == ("1 address outside this site added to DNS",)
+
+
 def test_held_return_of_another_address_does_not_settle_drain() -> None:
     waits = lb("www.example.org", ep(f"tcp://{A}:80"), published=(A, "192.0.2.2"), desired=(A,))
     back = change("722ada1f", state="held", before=(A,), after=(A, "192.0.2.9"))

@@ -192,4 +192,4 @@ def test_drain_reports_that_it_removes_the_expiry_of_an_earlier_drain() -> None:
 
 def test_command_with_a_partial_name_suggests_the_full_name() -> None:
     world = World(settings(balancer(WWW, endpoint(SHARED, A)))).start()
-    assert world.command("learn", "www").sentence.endswith(f"give the full name, such as {WWW}")
+    assert world.command("learn", "www").sentence.endswith(f"full name; did you mean {WWW}?")

@@ -30,7 +30,7 @@ def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None
     www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
     world = live(www, balancer(API, at("fra", FRA_2), at("ams", AMS_2)))
     answer = world.command("drain", "site:FRA")
-    assert answer.sentence == "site fra (2 endpoints of 2 names) is drained"
+    assert answer.sentence == "site fra (2 endpoints in 2 load balancers) is drained"
     assert (world.dns(WWW), world.dns(API)) == ((AMS_1,), (AMS_2,))
 
     later = balancer(SHOP, at("fra", "192.0.2.3"), at("ams", "198.51.100.3"))
@@ -49,7 +49,7 @@ def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None
     www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
     world = live(www, balancer(API, at("fra", FRA_2)))
     answer = world.command("drain", "site:fra")
-    assert answer.sentence.endswith(f"stay in DNS for {API}, where no other address is healthy")
+    assert answer.sentence.endswith(f"stay in DNS for {API} as a last resort")
     assert (world.dns(WWW), world.dns(API)) == ((AMS_1,), (FRA_2,))
 
     world.vote_all({AMS_1: "down"})

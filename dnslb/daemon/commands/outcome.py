@@ -7,6 +7,7 @@ accepted the write. No I/O.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
 from dnslb.decide.alerts.wording import SINGLE_NAME_KINDS
@@ -142,23 +143,23 @@ def _describe_site(before: Published, status: Status, answer: RespondToCommand) 
     differs.
     """
     site = frozenset(answer.addresses)
-    left = entered = 0
+    counts: Counter[tuple[bool, str]] = Counter()
     open_: dict[str, list[str]] = {}
     for name in answer.lbs:
         view = status.loadbalancers.get(name)
         if view is None:
             continue
-        was, now = (
-            site.intersection(before.get(name) or ()),
-            site.intersection(view.published or ()),
-        )
-        left, entered = left + len(was - now), entered + len(now - was)
+        was, now = set(before.get(name) or ()), set(view.published or ())
+        # The command can also change other addresses, such as a standby or a last resort.
+        is_known = before.get(name) is not None and view.published is not None
+        for address in was ^ now if is_known else (was ^ now) & site:
+            counts[address in site, "added to" if address in now else "withdrawn from"] += 1
         if why := _why_out_of_sync(status, name):
             open_.setdefault(why, []).append(name)
-    for count, verb in ((left, "withdrawn from"), (entered, "added to")):
-        if count:
-            yield f"{count} address{'' if count == 1 else 'es'} {verb} DNS"
-    if not (left or entered or open_):
+    for (is_of_site, verb), count in sorted(counts.items(), reverse=True):
+        where = "" if is_of_site else " outside this site"
+        yield f"{count} address{'' if count == 1 else 'es'}{where} {verb} DNS"
+    if not (counts or open_):
         yield "no DNS change was needed"
     for why, names in open_.items():
         yield f"DNS is not updated yet for {join_limited(names)}: {why}"

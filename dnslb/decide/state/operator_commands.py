@@ -161,15 +161,15 @@ def _resolve_load_balancers(subject: str, live: CommandContext) -> list[str]:
     """Return the load balancers that ``subject`` names; refuse the command if there are none."""
     name = to_qualified_name(subject)
     if not (found := live.resolve_names(name, live.balancers)):
-        advice = _suggest_full_name(name, live) or "; see dnslbctl endpoints"
-        raise CommandRefused(f"unknown load balancer {name}{advice}")
+        _refuse_partial_name(name, live)
+        raise CommandRefused(f"unknown load balancer {name}; see dnslbctl endpoints")
     return found
 
 
-def _suggest_full_name(name: str, live: CommandContext) -> str:
-    """Return a hint to append to an error if ``name`` is a load balancer's first label, or ""."""
-    full = min((lb for lb in live.balancers if lb.startswith(f"{name}.")), default=None)
-    return f"; give the full name, such as {full}" if full else ""
+def _refuse_partial_name(name: str, live: CommandContext) -> None:
+    """Refuse the command if ``name`` is only the first labels of a load balancer's name."""
+    if full := min((lb for lb in live.balancers if lb.startswith(f"{name}.")), default=None):
+        raise CommandRefused(f"this command requires the full name; did you mean {full}?")
 
 
 def _resolve_endpoints(command: Command, live: CommandContext) -> list[Target]:
@@ -300,8 +300,8 @@ def _override_site(
     keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
     orders = _build_overrides(command, kind, keys, live, now)
     size = (
-        f"{explanations.plural(len(found), 'endpoint')} of "
-        f"{explanations.plural(len(leaving), 'name')}"
+        f"{explanations.plural(len(found), 'endpoint')} in "
+        f"{explanations.plural(len(leaving), 'load balancer')}"
     )
     where = f" in {explanations.join_limited(lbs)}" if lbs else ""
     sentence = (
@@ -312,8 +312,7 @@ def _override_site(
     stay = [b.lb.name for b, addresses in leaving if b.living and b.living <= addresses]
     if kind == "drain" and stay:
         sentence += (
-            f"; its addresses stay in DNS for {explanations.join_limited(stay)}, where no "
-            "other address is healthy"
+            f"; its addresses stay in DNS for {explanations.join_limited(stay)} as a last resort"
         )
     return AcceptedCommand((SetOverrides(orders),), sentence, *_affected_names_and_addresses(found))
 
@@ -517,10 +516,8 @@ def _resolve_names_and_zones(subject: str, live: CommandContext) -> list[str]:
     """Return the load balancers and zones that ``subject`` names; refuse if there are none."""
     name = to_qualified_name(subject)
     if not (found := live.resolve_names(name, {*live.balancers, *live.zones})):
-        raise CommandRefused(
-            f"{name} is not a load balancer or zone that dnslb manages"
-            f"{_suggest_full_name(name, live)}"
-        )
+        _refuse_partial_name(name, live)
+        raise CommandRefused(f"{name} is not a load balancer or zone that dnslb manages")
     return found
 
 
