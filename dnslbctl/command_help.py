@@ -57,7 +57,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     "availability": (
         (
             "AVAILABLE is the share of time that an endpoint was up, or that a name had at least "
-            "one endpoint up; time with unknown health is excluded. WITHDRAWN IN is the median "
+            "one endpoint up; time with unknown health is excluded. TIME TO WITHDRAW is the median "
             "time from an endpoint being marked down until the provider accepted its withdrawal. "
             f"{_PARTIAL_NAME}"
         ),

@@ -43,11 +43,5 @@ def still_cached(changes: Iterable[messages.Change], now_s: float) -> str:
         return ""
     last_s, (name, address) = cached[-1]
     left = time_left(last_s - now_s)
-    if len(cached) > 1:
-        return (
-            f"resolvers may still return {len(cached):,} withdrawn addresses for up to {left} "
-            f"(TTL of {sanitize(name)})"
-        )
-    return (
-        f"resolvers may still return {record_value(address)} of {sanitize(name)} for {left} (TTL)"
-    )
+    what = f"{len(cached):,} withdrawn addresses" if len(cached) > 1 else record_value(address)
+    return f"resolvers may still return {what} for up to {left} (TTL of {sanitize(name)})"

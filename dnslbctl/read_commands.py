@@ -138,6 +138,7 @@ def _endpoints_view(
 
 def changes(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages import changes as pages  # noqa: PLC0415 - few verbs
+    from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few verbs
 
     summary: Any = None if session.json else session.get("/status").value
     everything = "1" if session.call.has("--all") else None
@@ -148,7 +149,9 @@ def changes(session: CommandSession) -> CommandOutput:
         if since and not reply.value:
             return [pages.no_changes_in_period(summary)]
         waiting = pages.propagation_lines(reply.value, summary["zones"], reply.at, session.terminal)
-        return [*pages.changes_page(reply.value, reply.at, session.terminal), *waiting]
+        rejected = rejected_change_ids(summary)
+        table = pages.changes_page(reply.value, reply.at, session.terminal, rejected=rejected)
+        return [*table, *waiting]
 
     return CommandOutput(reply, page)
 
@@ -183,11 +186,17 @@ def _fetch_why(session: CommandSession, name: str) -> Reply:
 
 
 def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
+    from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few verbs
     from dnslbctl.pages.why import why_page  # noqa: PLC0415 - only this verb needs it
 
     in_past = session.call.has("--at")
+    has_held = not session.json and any(one["state"] == "held" for one in reply.value["changes"])
+    rejected = rejected_change_ids(session.get("/status").value) if has_held else ()
     return CommandOutput(
-        reply, lambda: why_page(reply.value, reply.at, session.terminal, in_past=in_past)
+        reply,
+        lambda: why_page(
+            reply.value, reply.at, session.terminal, in_past=in_past, rejected=rejected
+        ),
     )
 
 

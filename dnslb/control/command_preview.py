@@ -182,16 +182,18 @@ class PreviewBuilder:
         if not one.living & one.targeted_addresses:
             states = frozenset(endpoint.counts_as for endpoint in one.endpoints)
             state = _UNUSED_STATES.get(states, "not known to be up")
-            self._add_effect(f"it is {state}, so no capacity is lost")
+            if all(e.override and e.override.kind == "force-down" for e in one.endpoints):
+                state = "already forced down"
+            self._add_effect(f"the endpoint is {state}, so no capacity is lost")
             if one.remainder == "nothing":
-                forbids = "the drain would leave no address in DNS; --yes cannot override this"
+                forbids = "cannot drain the last address in DNS"
                 self._preview["forbids"] = forbids
         else:
             self._add_effect(
                 f"{_format_healthy_change(one)}, min-published {one.view.min_published}"
             )
             if one.remainder == "nothing":
-                forbids = "it is the last healthy endpoint; --yes cannot override this"
+                forbids = "cannot drain the last healthy endpoint"
                 self._preview["forbids"] = forbids
             self._warn_below_minimum(one)
         if self._preview["forbids"] is None and any(row.published for row in one.endpoints):

@@ -28,6 +28,7 @@ from dnslbctl.console.screens.form import FormScreen, Propose
 from dnslbctl.console.screens.page import Fetch, Page
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
 from dnslbctl.output import Terminal, sanitize
+from dnslbctl.pages.alerts import rejected_change_ids
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.why import why_page
 
@@ -493,8 +494,9 @@ class CommandActions(App[None]):
 
         async def fetch(width: int) -> Text:
             reply = await self.client.get(f"/why/{quote(name)}")
+            rejected = rejected_change_ids(self.picture.status)
             return self._render_cli_page(
-                lambda terminal: why_page(reply.value, reply.at, terminal), width
+                lambda terminal: why_page(reply.value, reply.at, terminal, rejected=rejected), width
             )
 
         await self.open_page(f"$ dnslbctl why {shlex.quote(sanitize(name))}", fetch)

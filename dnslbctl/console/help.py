@@ -23,7 +23,7 @@ _NAVIGATION_KEYS = (
 _COMMAND_KEYS = (
     ("x", "act on the alert, or show troubleshooting commands"),
     ("d  f  c", "drain; force up or down; clear the override"),
-    ("space  v", "mark a row, or a range of rows, for d f c x"),
+    ("space  v", "mark a row or a range, to act on several at once"),
     ("p", "pause or resume DNS updates"),
     ("S", "sync with the provider now"),
     ("a  n", "add a voter; add a non-voter"),

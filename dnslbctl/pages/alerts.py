@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.display_terms import SEVERITIES, RenderContext
+from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, RenderContext
 from dnslbctl.output import Line, Terminal, paragraph, sanitize, since
 
 if TYPE_CHECKING:
@@ -13,11 +13,66 @@ if TYPE_CHECKING:
 
 OUTAGE = "outage"
 """The kind of alert for many simultaneous failures; its subject names only one of them."""
+_KIND_TITLES = {
+    "agent-refused": "agent rejected",
+    "agent-silent": "agent not voting",
+    "agent-suspect": "agent unreliable",
+    "all-down": "all endpoints down",
+    "awaited": "waiting for health checks",
+    "bulk-refused": "bulk request rejected",
+    "certificate-ends": "certificate expiry",
+    "certificate-not-in-force": "certificate not in use",
+    "cname": "record type conflict",
+    "config-refused": "reload rejected",
+    "dead-hint": "failed address in HTTPS record",
+    "decides-alone": "health reports not shared",
+    "endpoints-from": "discovery problem",
+    "family-down": "address family down",
+    "frozen": "not updated",
+    "gate-closed": "failover blocked",
+    "held-configuration": "configuration needs approval",
+    "held-drift": "edited outside dnslb",
+    "held-first-contact": "unmanaged record",
+    "held-return": "failback needs approval",
+    "held-wildcard": "wildcard conflict",
+    "held-withdrawal": "needs approval",
+    "not-loaded": "zone file not loaded",
+    "not-ready": "cannot fail over",
+    "plan-refused": "safety check failed",
+    "raft-address": "member address mismatch",
+    "raft-copy": "cloned member",
+    "raft-no-reserve": "no failure tolerance",
+    "raft-refused": "connection rejected",
+    "raft-silent": "member unreachable",
+    "raft-slow": "unstable leadership",
+    "raft-waiting": "cluster setup incomplete",
+    "released": "no longer configured",
+    "resigned": "fenced out",
+    "rival-writer": "conflicting writer",
+    "serial-not-raised": "zone serial not incremented",
+    "server-silent": "DNS server unreachable",
+    "signatures-ended": "DNSSEC signatures expired",
+    "unknown": "health unknown",
+    "visitors": "auto-detected check problem",
+    "would-empty": "update would remove all addresses",
+    "zone-unknown": "zone lookup failed",
+    **{f"endless-{kind}": "override without expiry" for kind in OVERRIDE_LABELS},
+    **{f"ending-{kind}": "override expires soon" for kind in OVERRIDE_LABELS},
+}
+"""The title for each alert kind that does not explain itself.
+
+The kind is shown after the title, because the troubleshooting guide lists alerts by kind.
+"""
 
 
 def root_cause_alerts(status: messages.Status) -> list[messages.Attention]:
     """Return the root-cause alerts, omitting those that are only an effect of another."""
     return [row for row in status["attention"] if not row.get("part_of")]
+
+
+def rejected_change_ids(status: messages.Status) -> frozenset[str]:
+    """Return the ids of the held changes that an operator has rejected."""
+    return frozenset(row["subject"] for row in status["attention"] if row["kind"] == "dropped")
 
 
 def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal) -> list[str]:
@@ -27,7 +82,10 @@ def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal)
         mark, word, tone = SEVERITIES[row["severity"]]
         head = terminal.paint(f"{terminal.mark(mark)} {word.upper()}", tone)
         what = terminal.paint(sanitize(_title(row)), "bold") + _kind(row, row["subject"])
-        lines.append(f"{head}  {what}, for {since(row['since'], at)}")
+        age = since(row["since"], at)
+        # A name may have gone down long after the first of an outage's endpoints failed.
+        is_outage = row["kind"] == OUTAGE and row["severity"] != "info"
+        lines.append(f"{head}  {what}, {f'first failure {age} ago' if is_outage else f'for {age}'}")
         lines += paragraph(row["sentence"], terminal, 4)
         if row["next"]:
             lines += paragraph(row["next"], terminal, 12, f"    {terminal.mark('to'):<2}next: ")
@@ -37,6 +95,8 @@ def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal)
 def _title(row: messages.Attention) -> str:
     if row["kind"] == OUTAGE:
         return "endpoint failure" if row["severity"] == "info" else OUTAGE
+    if row["kind"] == "server-silent":
+        return row["about"].get("server", row["subject"])
     # A failback is approved by its name or site, which is not a change id.
     is_id = row["kind"] != "held-return" and row["subject"] in row["about"].get("held", ())
     return f"change {row['subject']}" if is_id else row["subject"]
@@ -72,4 +132,7 @@ def alert_lines(
 
 
 def _kind(row: messages.Attention, subject: str) -> str:
-    return "" if row["kind"] in (subject, OUTAGE) else f"  {sanitize(row['kind'])}"
+    kind = sanitize(row["kind"])
+    if kind in (subject, OUTAGE):
+        return ""
+    return f"  {_KIND_TITLES[kind]} ({kind})" if kind in _KIND_TITLES else f"  {kind}"

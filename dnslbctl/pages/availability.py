@@ -10,7 +10,10 @@ from dnslbctl.output import Cell, Terminal, duration, sanitize, table
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-_HEADER = ("NAME / ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST", "DOWN", "UNKNOWN", "WITHDRAWN IN")
+_HEADER = (
+    *("NAME / ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST"),
+    *("DOWN", "UNKNOWN", "TIME TO WITHDRAW"),
+)
 
 
 def availability_page(rows: Sequence[messages.Availability], terminal: Terminal) -> list[str]:

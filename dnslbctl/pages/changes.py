@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
@@ -59,10 +59,23 @@ def addresses_per_cell(terminal: Terminal) -> int:
     return 2 if terminal.width and terminal.width < 120 else 4
 
 
+def is_rejected(change: messages.Change, rejected: Container[str]) -> bool:
+    """Return whether a change is among the `rejected` ids; the API still lists it as held."""
+    return change["state"] == "held" and change["id"] in rejected
+
+
 def changes_page(
-    changes: Sequence[messages.Change], at: str, terminal: Terminal, known: Sequence[str] = ()
+    changes: Sequence[messages.Change],
+    at: str,
+    terminal: Terminal,
+    known: Sequence[str] = (),
+    *,
+    rejected: Container[str] = (),
 ) -> list[str]:
-    """Render the table of changes, followed by each write error that is not in `known`."""
+    """Render the table of changes, followed by each write error that is not in `known`.
+
+    `rejected` has the ids of the held changes that an operator rejected.
+    """
     if not changes:
         return ["no pending or recent changes"]
     # The daemon lists a refused change twice: as the failed attempt, and as the pending retry.
@@ -75,14 +88,15 @@ def changes_page(
         if change["error"] and change["error"] not in known:
             errors.setdefault(change["error"], []).append(change["id"])
         mark, tone = CHANGES[change["state"]]
+        state = "rejected" if is_rejected(change, rejected) else change["state"]
         rows.append(
             (
                 change["id"],
-                (f"{terminal.mark(mark)} {change['state']}", tone),
+                (f"{terminal.mark(mark)} {state}", tone),
                 since(change["created_at"], at),
                 f"{change['name']} {change['type']}",
                 summarize_address_diff(change, shown_max),
-                _note(change, at, shown_max),
+                _note(change, state, at, shown_max),
             )
         )
     lines = table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "REASON"), rows, terminal, right=(2,))
@@ -92,14 +106,16 @@ def changes_page(
     return lines
 
 
-def _note(change: messages.Change, at: str, shown_max: int) -> str:
+def _note(change: messages.Change, state: str, at: str, shown_max: int) -> str:
     gone, come, _ = diff_addresses(change)
     listed, cause = split_change_reason(change["reason"])
     # Repeat the addresses only if the CHANGE column has no room for them.
     notes = [listed, cause] if listed and len(gone) + len(come) > shown_max else [cause]
     if change["error"]:
         notes.append(_failed_writes(change))
-    if change["state"] == "held":
+    if state == "rejected":
+        notes.append(f"to apply it anyway, run dnslbctl approve {change['id']}")
+    elif state == "held":
         notes.append(
             f"run dnslbctl approve {change['id']} to apply it, "
             f"or dnslbctl drop {change['id']} to reject it"

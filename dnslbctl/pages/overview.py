@@ -133,11 +133,8 @@ def _flapping(picture: ViewModel) -> Line:
     balancers = (one for one in picture.lbs.values() if one.counts["flapping"])
     flaps = ((row.flaps, one.name, row.address) for one in balancers for row in one.rows)
     _, name, address = max(flaps)
-    more = f" and {count(number - 1, 'more endpoint')}" if number > 1 else ""
-    return [
-        (f"{sanitize(address)} of {sanitize(name)}{more}", "warn"),
-        (" failed again soon after recovery", ""),
-    ]
+    several = f"{count(number, 'endpoint')}, including " if number > 1 else ""
+    return [(f"{several}{sanitize(address)} in {sanitize(name)}", "warn")]
 
 
 def _agents(agents: Sequence[messages.Agent]) -> Line:

@@ -132,7 +132,7 @@ def describe_failed_addresses(dead: messages.DeadInDns, age: str, *, brief: bool
     if more := dead["names"] - len(named):
         named.append(count(more, "more name"))
     names = " and ".join((", ".join(named[:-1]), named[-1]) if len(named) > 1 else named)
-    where = f"{'in DNS' if dead['observed'] else 'in the zone'} for {names}"
+    where = f"{'in DNS for' if dead['observed'] else 'in the records of'} {names}"
     if dead["addresses"] == 1:
         address = record_value(dead["of"][0]["addresses"][0])
         return f"{address} has been down for {age} but is {where}"
@@ -158,7 +158,8 @@ def addresses_in_dns(status: messages.Status) -> str:
     if status["provider"] is None:
         return "nothing is published (no provider)"
     if unread == names:
-        return "DNS records not read yet"
+        has_error = any(zone["error"] for zone in status["zones"])
+        return "DNS records could not be read" if has_error else "DNS records not read yet"
     text = format_published_count(status)
     if any(zone["error"] for zone in status["zones"]):
         text += " (last known state)"
@@ -213,8 +214,8 @@ def _status_head(
     first = f"{terminal.paint(name, 'bold')}  {terminal.paint(f'[{word}]', tone)}"
     parts = [f"{status['election']} {status['role']}"]
     if status["election"] == "singleton":
-        is_active = status["role"] == "leader"
-        parts = ["single instance" if is_active else f"single instance ({status['role']})"]
+        role = "not writing to DNS" if status["role"] == "standby" else status["role"]
+        parts = ["single instance" if role == "leader" else f"single instance ({role})"]
     leader = status["leader"]
     if leader and leader["id"] != status["instance_id"]:
         where = f" at {leader['address']}" if leader["address"] else ""
@@ -308,13 +309,6 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
         text += f", not verified on its name servers ({zone['unverified']})"
     if zone["in_flight"]:
         text += ", write in progress"
-    if zone["error"]:
-        alerts = {
-            (row["kind"], row["subject"], row["severity"]) for row in root_cause_alerts(status)
-        }
-        is_above = any(("zone-error", zone["name"], s) in alerts for s in ("warning", "critical"))
-        error = "see the alert above" if is_above else zone["error"].rstrip(".")
-        text += f"; failed {count(zone['failures'], 'time')} ({error})"
     if zone["blocked"] and (waits or zone["error"]):
         text += f"; writes blocked ({zone['blocked']})"
     for lag in zone["lagging"]:
@@ -326,8 +320,29 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     if strangers is None:
         strangers = not_serving(zone["unasked"])
     text += "".join(f"; {one}" for one in strangers)
+    if zone["error"]:
+        attempts = f"{zone['failures']:,} attempts" if zone["failures"] > 1 else "attempt"
+        text += f"; the last {attempts} failed"
+        is_above = _is_zone_error_shown(zone, status)
+        text += " (see the alert above)" if is_above else f": {zone['error'].rstrip('.')}"
     overdue = any(lag["overdue"] for lag in zone["lagging"])
     return text, "warn" if zone["error"] or overdue else ""
+
+
+def _is_zone_error_shown(zone: messages.Zone, status: messages.Status) -> bool:
+    """Return whether the page shows the zone's error in an alert, its own or its root cause's."""
+    # The alert for several failing zones quotes only the first error.
+    shown = {
+        (row["kind"], row["subject"])
+        for row in root_cause_alerts(status)
+        if row["severity"] != "info" and row["kind"] != "zone-errors"
+    }
+    causes = {
+        row.get("part_of")
+        for row in status["attention"]
+        if (row["kind"], row["subject"]) == ("zone-error", zone["name"])
+    }
+    return ("zone-error", zone["name"]) in shown or any(subject in causes for _, subject in shown)
 
 
 def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from dnslbctl import sparkline
@@ -30,7 +30,7 @@ from dnslbctl.output import (
     since,
     table,
 )
-from dnslbctl.pages.changes import SHOWN_MAX, addresses_per_cell, changes_page
+from dnslbctl.pages.changes import SHOWN_MAX, addresses_per_cell, changes_page, is_rejected
 from dnslbctl.pages.endpoints import (
     checks_own_address,
     display_name,
@@ -47,12 +47,18 @@ _EARLIER_MAX = 8
 
 
 def why_page(
-    why: messages.Why, now: str, terminal: Terminal, *, in_past: bool = False
+    why: messages.Why,
+    now: str,
+    terminal: Terminal,
+    *,
+    in_past: bool = False,
+    rejected: Container[str] = (),
 ) -> list[str]:
     """Render the explanation of one name.
 
     `now` is the daemon's clock, while `why["at"]` may lie in the past. `in_past` is set for --at:
-    every vote is then listed, and no change is shown as in progress.
+    every vote is then listed, and no change is shown as in progress. `rejected` has the ids of
+    the held changes that an operator rejected.
     """
     past = not (why["endpoints"] or why.get("sources") or (why["frozen"] and not in_past))
     name = terminal.paint(sanitize(why["name"]), "bold")
@@ -67,7 +73,7 @@ def why_page(
     if why["sentence"] != why["frozen"]:
         lines += paragraph(_capital(why["sentence"]), terminal)
     if why["frozen"]:
-        frozen = f"FROZEN (records are not being updated): {sanitize(why['frozen'])}"
+        frozen = f"This name is NOT UPDATED, because {sanitize(why['frozen'])}"
         lines += [terminal.paint(line, "bad") for line in paragraph(frozen, terminal)]
     for blocker in why.get("blockers", ()):
         text = f"CANNOT FAIL OVER: {sanitize(blocker)}"
@@ -77,7 +83,9 @@ def why_page(
     lines.append("")
     lines += table(("", ""), _summary_rows(why, now, in_past=in_past), terminal)
     under_way = [
-        change for change in why["changes"] if change["state"] in _OPEN_STATES and not in_past
+        change
+        for change in why["changes"]
+        if change["state"] in _OPEN_STATES and not (in_past or is_rejected(change, rejected))
     ]
     if under_way:
         lines += ["", terminal.paint("changes in progress", "bold")]
@@ -96,7 +104,7 @@ def why_page(
         newest = done[:_EARLIER_MAX]
         more = f" (latest {len(newest)} of {len(done)})" if len(newest) < len(done) else ""
         lines += ["", terminal.paint(f"earlier changes{more}", "bold")]
-        lines += changes_page(newest, now, terminal)
+        lines += changes_page(newest, now, terminal, rejected=rejected)
     if why["history"]:
         lines += ["", terminal.paint("earlier decisions, newest first", "bold")]
         lines += _decisions_table(why["history"][-_EARLIER_MAX:], now, terminal)
@@ -111,6 +119,8 @@ def _decisions_table(
         desired = one["desired"]
         fits = len(desired) <= addresses_per_cell(terminal)
         cell = addresses(desired) if fits else f"{len(desired):,} addresses"
+        if not desired and one["rule"] in ("unknown", "frozen"):
+            cell = "no change"  # "none" would read as a decision to delete the records
         rows.append((clock(one["at"], now), cell, one["sentence"]))
     return table(("TIME", "DESIRED", "REASON"), rows, terminal)
 
@@ -149,7 +159,7 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
         ),
         ("desired", _desired_cell(published, desired)),
         ("rule", _rule_label(why)),
-        ("zone", zone_label(why["zone"], why) if why["zone"] else ("not found yet", "warn")),
+        ("zone", zone_label(why["zone"], why) if why["zone"] else ("unknown", "warn")),
     ]
     if answered is not None:
         rows.insert(1, ("returned", (f"{addresses(answered)} (across all name servers)", "warn")))

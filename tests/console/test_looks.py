@@ -40,7 +40,7 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
     daemon.shown.show(picture(lb("www.example.org", *of("192.0.2", 3), flaps)))
 
     async def hand(hands: Hands) -> None:
-        told = "flapping    192.0.2.13 of www.example.org failed again soon after recovery"
+        told = "flapping    192.0.2.13 in www.example.org"
         await hands.until_shown("impact      none: no failed address is in DNS", told)
 
     drive(daemon.path, hand)

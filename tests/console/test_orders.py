@@ -259,7 +259,7 @@ def test_last_healthy_endpoint_cannot_be_drained(daemon: Daemon) -> None:
         await to_endpoint(hands, "shop", "198.51.100.12")
         await hands.press("d")
         await hands.write("because")
-        await hands.until_shown("it is the last healthy endpoint; --yes cannot override this")
+        await hands.until_shown("cannot drain the last healthy endpoint")
         assert hands.form.query_one("#do", Button).disabled
         await hands.press("enter", "enter", "enter")
 

@@ -95,7 +95,7 @@ def test_down_addresses_still_served_are_reported_first() -> None:
     ]
     told = "192.0.2.2 has been down for 1m30s but is in DNS for www.example.org"
     assert status_page(shown, WIDE)[4] == told
-    told = "192.0.2.3 has been down for 30s but is in the zone for api.example.org"
+    told = "192.0.2.3 has been down for 30s but is in the records of api.example.org"
     for zone in (UNASKED, replace(ANSWERED, silent=True)):
         unknown = status(picture(www, api, zones={"example.org": zone}))
         assert status_page(unknown, WIDE)[4] == told
@@ -311,3 +311,28 @@ def test_refused_change_is_listed_once_with_its_error_below() -> None:
 
 def test_empty_period_mentions_older_unfinished_changes() -> None:
     assert "2 older changes are still pending or held" in no_changes_in_period(status(TROUBLE))
+
+
+def test_rejected_change_is_not_offered_for_rejection_again() -> None:
+    held = serializers.change_message(replace(TROUBLE.changes[0], state="held"))
+    page = " ".join(changes_page([held], to_time(WALL), WIDE, rejected={held["id"]}))
+    assert f"dnslbctl approve {held['id']}" in page
+    assert "rejected" in page
+    assert "dnslbctl drop" not in page
+
+
+@pytest.mark.parametrize(
+    ("cause", "ending"),
+    [("server-silent", " (see the alert above)"), ("zone-errors", ": it refused")],
+)
+def test_zone_row_omits_an_error_that_its_root_cause_shows(cause: str, ending: str) -> None:
+    zone = replace(ANSWERED, error="it refused", failures=2)
+    shown = status(picture(zones={zone.name: zone}))
+    root = {"severity": "critical", "since": shown["at"], "sentence": "", "next": "", "about": {}}
+    shown["attention"] = [
+        {**root, "kind": cause, "subject": "cause"},
+        {**root, "kind": "zone-error", "subject": zone.name, "part_of": "cause"},
+    ]
+    assert f"the last 2 attempts failed{ending}" in " ".join(
+        " ".join(status_page(shown, WIDE)).split()
+    )

@@ -53,7 +53,7 @@ class EndpointForm(PreviewedForm):
         if row.override is None:
             return (state,)
         said = sanitize(describe_override(row.override, picture.at))
-        return state, [(said, "held"), ("; this replaces it", "")]
+        return state, [("replaces the override: ", ""), (said, "held")]
 
 
 @dataclass(frozen=True)
