@@ -316,9 +316,8 @@ class Transport:
                         greeting.sentence, address, event, removed=greeting.removed
                     )
                 if greeting.id != peer:
-                    return ConnectionFailure(
-                        f"the member at {address} is {greeting.id}, not {peer}."
-                    )
+                    mismatch = f"the member at {address} is {greeting.id}, not {peer}."
+                    return ConnectionFailure(mismatch)
                 unverified = self._verify_peer(stream, peer)
                 if unverified is not None:
                     return ConnectionFailure(
@@ -332,10 +331,8 @@ class Transport:
             if stream and not isinstance(stream, trio.SSLStream):
                 step = enable_local_tls_step(peer)
             elif stream is None and isinstance(e, trio.BrokenResourceError):
-                step, why = (
-                    enable_peer_tls_step(peer, address),
-                    "it closed the connection during the TLS handshake",
-                )
+                step = enable_peer_tls_step(peer, address)
+                why = "it closed the connection during the TLS handshake"
             failure = ConnectionFailure(
                 f"{where} cannot be reached ({why}).",
                 spoken=False,
