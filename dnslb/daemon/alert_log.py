@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 import trio
 
 from dnslb.daemon.alert_log_fields import AlertSubjects
-from dnslb.daemon.alert_log_resolution import quote_alert, successor_kind
+from dnslb.daemon.alert_log_resolution import quote_alert, successor_kind, why_unresolved
 from dnslb.daemon.alert_log_throttle import (
     LINES_PER_S,
     AlertChange,
@@ -48,10 +48,19 @@ log = logging.getLogger("dnslb.alerts")
 
 
 class AlertLog:
-    """Writes the alerts of each status to the log. ``mono`` reads the monotonic clock."""
+    """Writes the alerts of each status to the log.
 
-    def __init__(self, mono: Callable[[], float]) -> None:
+    ``mono`` reads the monotonic clock. ``is_former_leaders`` returns whether the alert with a given
+    kind and subject came from another member that has just lost its leadership.
+    """
+
+    def __init__(
+        self,
+        mono: Callable[[], float],
+        is_former_leaders: Callable[[str, str], bool] = lambda _kind, _subject: False,
+    ) -> None:
         self._mono = mono
+        self._is_former_leaders = is_former_leaders
         self._changes = AlertChanges()
         self._status: Status | None = None
         self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
@@ -99,7 +108,7 @@ class AlertLog:
             key = (line.alert.kind, line.alert.subject)
             if line.transition == "resolved":
                 about = self._fields_by_alert.pop(key)
-                kind = successor_kind(line.alert, active, status)
+                kind = successor_kind(line.alert, active, status, about.get("lb"))
                 successor = (
                     f"the {kind} alert" if kind else newly_held.get((key[0], about.get("lb")))
                 )
@@ -116,13 +125,20 @@ class AlertLog:
             return
         fields = _fields(alert, "resolved", about)
         quoted, lb = quote_alert(alert), about.get("lb")
+        key = (alert.kind, alert.subject)
         if successor is not None:
             text = f"alert replaced: {quoted} is superseded by {successor}"
         elif self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
+            self._changes.forget(key)
             text = (
                 "alert closed: this instance is no longer the leader, so it stops tracking "
                 f"{quoted}"
             )
+        elif self._is_former_leaders(*key):
+            self._changes.forget(key)
+            text = f"alert closed: the leader that reported {quoted} is no longer the leader"
+        elif (why := why_unresolved(alert, status)) is not None:
+            text = f"alert closed: {why}"
         else:
             text = f"alert resolved: {quoted} no longer applies"
             if lb and lb not in status.loadbalancers:

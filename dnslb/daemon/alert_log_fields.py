@@ -53,11 +53,15 @@ class AlertSubjects:
         """Return the load balancer (if only one is affected) and the address of an outage alert.
 
         An outage is named after the address that failed first, and may span many load balancers.
+        Once that address has recovered, the addresses that are still down take its place.
         """
         effects = (row for row in self._status.attention if row.part_of == subject)
         names = {row.subject for row in effects if row.kind in _FAILED_ADDRESS_KINDS}
         is_one = len(names) == 1 and names <= self._status.loadbalancers.keys()
-        return (names.pop() if is_one else ""), [first_address]
+        views = (self._status.loadbalancers.get(name) for name in names)
+        down = {death.address for view in views if view is not None for death in view.deaths}
+        addresses = down if down and first_address not in down else {first_address}
+        return (names.pop() if is_one else ""), addresses
 
     def _of_override(self, subject: str) -> tuple[str, Iterable[str]]:
         overrides = [o for o in self._status.operator.overrides.values() if o.endpoint == subject]

@@ -6,6 +6,7 @@ import re
 from collections.abc import Container, Mapping
 
 from dnslb.daemon.alert_log_throttle import AlertKey
+from dnslb.model.config_warnings import LOCAL_ONLY_ADDRESSES
 from dnslb.model.status import OUTAGE, Status, StatusAlert
 
 _CLAUSE_END = re.compile(r'"[^"]*"|\([^()]*\)|([;.] |, so )')
@@ -23,6 +24,7 @@ _SUCCESSORS: Mapping[str, tuple[str, ...]] = {
     "zone-unknown": ("no-zone",),
 }
 """For each kind, the kinds that take its place for the same subject while the problem persists."""
+_RTYPES = ("A", "AAAA", "CNAME")
 _NO_QUORUM: AlertKey = ("no-quorum-of-agents", "agents")
 _NEED_A_QUORUM = frozenset({OUTAGE, "site-degraded", "site-down"})
 """The kinds that also disappear when health becomes unknown."""
@@ -39,8 +41,25 @@ def quote_alert(alert: StatusAlert) -> str:
     return f'"{clause}"'
 
 
-def successor_kind(alert: StatusAlert, active: Container[AlertKey], status: Status) -> str | None:
-    """Return the kind of the active alert that took the place of an ended one, or None."""
+def why_unresolved(alert: StatusAlert, status: Status) -> str | None:
+    """Explain why an alert has ended although its text is still true, or return None."""
+    if alert.kind.startswith("held-") and alert.subject in status.operator.dropped:
+        return f"change {alert.subject} was rejected; it was held because {quote_alert(alert)}"
+    view = status.loadbalancers.get(alert.subject) if alert.kind == "loopback-published" else None
+    if view and any(one.endpoint.address in LOCAL_ONLY_ADDRESSES for one in view.endpoints):
+        return f"{quote_alert(alert)} is still true, but that address is not in use at the moment"
+    return None
+
+
+def successor_kind(
+    alert: StatusAlert, active: Container[AlertKey], status: Status, lb: str | None
+) -> str | None:
+    """Return the kind of the active alert that took the place of an ended one, or None.
+
+    ``lb`` is the load balancer that the ended alert was about, if any.
+    """
+    if alert.kind == "held-drift" and any(("drift", f"{lb} {t}") in active for t in _RTYPES):
+        return "drift"
     for kind in _SUCCESSORS.get(alert.kind, ()):
         if (kind, alert.subject) in active:
             return kind

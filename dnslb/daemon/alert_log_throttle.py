@@ -118,6 +118,10 @@ class AlertChanges:
                 delayed[change.alert.kind, change.alert.severity] += 1
         return [*lines, *self._backlogs(delayed, mono)]
 
+    def forget(self, key: AlertKey) -> None:
+        """Forget an alert that ended without a recovery, so that its return is not flapping."""
+        self._logged.pop(key, None)
+
     def _due(self, key: AlertKey, alert: StatusAlert | None, mono: float) -> AlertChange | None:
         """Return the transition that should be logged for this alert now, ignoring rate limits."""
         logged = self._logged.get(key) or _Logged()

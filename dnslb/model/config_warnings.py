@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from dnslb.model.loadbalancer import ANY_ADDRESS, LoadBalancer
 
-_LOCAL_ONLY_ADDRESSES = frozenset({"127.0.0.1", "127.0.1.1", "::1", "0.0.0.0", "::"})
+LOCAL_ONLY_ADDRESSES = frozenset({"127.0.0.1", "127.0.1.1", "::1", "0.0.0.0", "::"})
 """Addresses at which no other machine can reach this one. Debian maps the host name to 127.0.1.1.
 
 Any other loopback address is assumed to be published on purpose.
@@ -32,7 +32,7 @@ def find_config_warnings(
     ``addresses`` are the addresses that it will publish; ``names`` are the names of all load
     balancers.
     """
-    if address := next((one for one in addresses if one in _LOCAL_ONLY_ADDRESSES), None):
+    if address := next((one for one in addresses if one in LOCAL_ONLY_ADDRESSES), None):
         yield ConfigWarning(
             "loopback-published",
             f"{lb.name} is configured to publish {address}, which points clients to their "

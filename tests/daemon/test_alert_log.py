@@ -23,6 +23,7 @@ from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.operator_commands import Approval
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LogEntry, Severity, StatusAlert, ZoneView
 from tests.doubles.operations import ep, lb
@@ -148,6 +149,30 @@ def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
     assert closed["msg"].startswith("alert closed: this instance is no longer the leader")
     (resolved,) = bench.show(after_s=10)
     assert resolved["msg"].startswith("alert resolved: ")
+
+
+def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None:
+    bench, zone = Bench(), alert("critical", "zone-error", "example.org")
+    bench.log = AlertLog(lambda: bench.mono, lambda kind, _: kind == zone.kind)
+    for _ in range(4):
+        assert brief(bench.show(zone, after_s=5)) == ["error alert firing: it failed"]
+        assert brief(bench.show()) == [
+            'info alert closed: the leader that reported "it failed" is no longer the leader'
+        ]
+    bench.show(alert("critical", "raft-no-leader"))
+    assert bench.show()[0]["msg"].startswith("alert resolved: ")
+
+
+def test_alert_of_a_rejected_change_is_closed_not_resolved() -> None:
+    bench = Bench()
+    bench.show(alert("warning", "held-first-contact", "4b3235b0"))
+    operator = replace(
+        bench.status.operator, dropped={"4b3235b0": Approval("4b3235b0", "kim", 0.0)}
+    )
+    bench.status = replace(bench.status, operator=operator)
+    assert brief(bench.show()) == [
+        'info alert closed: change 4b3235b0 was rejected; it was held because "it failed"'
+    ]
 
 
 def test_brief_info_alert_is_not_logged_unless_it_escalates() -> None:

@@ -341,8 +341,8 @@ async def test_a_command_gets_the_message_and_no_secrets(
     assert await deliver(config, RESOLVED, 1762.0) is None
     message = json.loads((tmp_path / "message").read_text())
     assert message["text"] == (
-        "resolved after 12m42s; the alert began at 1970-01-01T00:16:40Z and was "
-        '"www is down: a & b"'
+        'resolved after 12m42s: "www is down: a & b" no longer applies '
+        "(the alert began at 1970-01-01T00:16:40Z)"
     )
     variables = (tmp_path / "env").read_text()
     assert "DNSLB_STATE=resolved\n" in variables

@@ -194,6 +194,9 @@ class RaftCoordinator(Coordinator):
     def share_alerts(self, rows: Sequence[StatusAlert]) -> None:
         self._member.set_alerts(rows)
 
+    def is_former_leaders_alert(self, kind: str, subject: str) -> bool:
+        return self._member.status.is_former_leaders_alert(kind, subject)
+
 
 class VotingAgents:
     """Tracks whose health votes count when the Raft voters act as the agents (`safety.md` 4.1).

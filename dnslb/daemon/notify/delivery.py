@@ -200,8 +200,8 @@ def _to_text(message: Notification, wall: float) -> str:
     if message.state == "resolved":
         lasted_s = max(0, round(wall - incident.since_wall))
         return (
-            f"resolved after {format_duration(lasted_s)}; the alert began at "
-            f'{format_time(incident.since_wall)} and was "{incident.summary}"'
+            f'resolved after {format_duration(lasted_s)}: "{incident.summary}" no longer applies '
+            f"(the alert began at {format_time(incident.since_wall)})"
         )
     lines = []
     for row in message.rows[:PROBLEMS_MAX]:

@@ -264,6 +264,8 @@ QUORUMLESS_S = 1.0
 
 It is shorter than `LEADERLESS_S` because no election can succeed in that situation.
 """
+_LEADER_CHANGE_S = 2.0
+"""A leader's alert that ends this soon after the leader changed did not really resolve."""
 SILENT_S = 10.0
 REFUSED_S = 15.0
 TERMS_S = 30.0
@@ -347,6 +349,10 @@ class ClusterStatus:
         self.liveness = PeerLiveness(node, clock, forwarding.send)
         self.inquiries = PeerPoller(me.id, forwarding.query_member)
         self._leader_alerts: tuple[str, _AlertsByKey] = ("", {})
+        # The leader whose alerts are shown, and the keys of those alerts.
+        self._shown_for_leader: tuple[str | None, set[tuple[str, str]]] = (None, set())
+        # When the leader last changed while its alerts were shown, and the keys of those alerts.
+        self._left_by_leader: tuple[float, set[tuple[str, str]]] = (-math.inf, set())
         # For each peer, the alerts last sent to it, and whether their `AlertFacts` were sent too.
         self._sent_alerts: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
         # This member's own alerts. While it is the leader, the other members show them too.
@@ -577,10 +583,7 @@ class ClusterStatus:
             rows[UNSTEADY, me.id] = alert_text.frequent_elections_alert(
                 terms, TERMS_S, is_wan=self._is_wan
             )
-        leader, theirs = self._leader_alerts
-        if member.role != "leader" and leader == member.leader:
-            for key, row in theirs.items():
-                rows.setdefault(key, row)
+        self._add_leader_alerts(rows, now)
         if (REMOVED, me.id) not in rows:
             self._keep_unresolved_member_alerts(rows, now)
         ours = member.configuration.find(me.id)
@@ -599,6 +602,22 @@ class ClusterStatus:
             self._firing_subjects[kind] = current
         for (kind, subject), (severity, sentence, step, facts) in rows.items():
             alerts.put(severity, kind, subject, sentence, step, facts)
+
+    def _add_leader_alerts(self, rows: _AlertsByKey, now: float) -> None:
+        """Add the current leader's alerts, and remember those that a former leader left behind."""
+        member, (sender, theirs) = self._node.member, self._leader_alerts
+        leader, shown = self._shown_for_leader
+        if shown and leader != member.leader:
+            self._left_by_leader = (now, shown)
+        is_current = member.role != "leader" and sender == member.leader
+        added = {key: row for key, row in theirs.items() if is_current and key not in rows}
+        self._shown_for_leader = (member.leader, set(added))
+        rows.update(added)
+
+    def is_former_leaders_alert(self, kind: str, subject: str) -> bool:
+        """Return whether this alert came from a leader that has only just lost its leadership."""
+        at, keys = self._left_by_leader
+        return (kind, subject) in keys and self._clock.now().mono - at < _LEADER_CHANGE_S
 
     def _keep_unresolved_member_alerts(self, rows: _AlertsByKey, now: float) -> None:
         """Keep the alerts about unreachable members while no leader can confirm or resolve them.

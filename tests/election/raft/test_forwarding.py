@@ -89,6 +89,25 @@ async def test_alerts_of_the_leader_are_shown_by_all_members(
         assert ("held", "h1") not in follower.rows
 
 
+async def test_follower_tells_a_resolved_alert_from_one_that_ends_with_the_leader(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        b, key = made.daemons["b"], ("held", "h1")
+        for hands_over in (False, True):
+            a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
+            await trio.sleep(2.5)
+            assert key in b.rows
+            if hands_over:
+                await a.member.elector.hand_over(None)
+            else:
+                a.member.set_alerts(())
+            with trio.fail_after(5):
+                while key in b.rows:  # noqa: ASYNC110
+                    await trio.sleep(0.1)
+            assert b.member.status.is_former_leaders_alert(*key) == hands_over
+
+
 async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
