@@ -115,6 +115,8 @@ _DECISIONS_KEPT_MAX = 20
 """The number of past decisions that are kept for each load balancer."""
 _REPLACEMENT_WINDOW_S = 600.0
 """An address removed within this many seconds of adding a new one counts as replaced by it."""
+_FIRST_CHECK_WAIT_S = 10.0
+"""How long it is normal for a new load balancer to have no health check results."""
 _REPLACEMENT_WAIT_S_MAX = 60.0
 """An alert fires if a replacement address has no health state after this many seconds."""
 _STATES_WORST_FIRST = (DOWN, UNKNOWN, UP)
@@ -234,6 +236,7 @@ class Balancer:
         "_awaiting_since_mono",
         "_ended",
         "_evaluated_mono",
+        "_first_check_due_mono",
         "_history",
         "_is_mixed",
         "_known_since",
@@ -302,6 +305,7 @@ class Balancer:
         self._new_until_mono: float | None = None
         self._evaluated_mono = -math.inf
         self._awaiting_since_mono: float | None = None
+        self._first_check_due_mono: float | None = None
         # Addresses that were unhealthy, drained or forced down when they were removed from the
         # configuration.
         self._removed_while_down: frozenset[str] = _NO_ADDRESSES
@@ -661,6 +665,11 @@ class Balancer:
                 if forced_up == published and (one.damper.state == "up") != forced_up:
                     self._ended[one.address] = order
 
+    @property
+    def healthy_count(self) -> int:
+        """The number of healthy addresses, including those that await failback approval."""
+        return len(self.living | self.awaiting) if self.awaiting else len(self.living)
+
     def override_of(self, address: str) -> Override | None:
         """Return the override or cordon that applied to an address in the last evaluation."""
         return self._active_overrides.get(address)
@@ -723,6 +732,27 @@ class Balancer:
             decision = Decision(now.wall, desired.addresses, desired.rule, desired.sentence)
             self._history = (*self._history, decision)[-_DECISIONS_KEPT_MAX:]
         self.desired, self.decided = desired, True
+        if self._ended:
+            # A healthy standby stays out of DNS when its override ends, so the end of that override
+            # is not the cause of a later failover to it.
+            standby = self.living.difference(desired.addresses)
+            self._ended = {a: order for a, order in self._ended.items() if a not in standby}
+
+    def _awaits_first_health(self, candidates: list[AddressCandidate], now: Now) -> bool:
+        """Return whether new addresses are in the normal wait for their first health state.
+
+        This also schedules an evaluation for when the first check results become overdue.
+        """
+        if any(c.up_after_s and self.dampers[c.address].settled is None for c in candidates):
+            return True
+        if not (candidates and all(c.is_unchecked for c in candidates)):
+            return False
+        if self._first_check_due_mono is None:
+            self._first_check_due_mono = now.mono + _FIRST_CHECK_WAIT_S
+        due_mono = self._first_check_due_mono
+        if now.mono < due_mono and (self.due_mono is None or due_mono < self.due_mono):
+            self.due_mono = due_mono
+        return now.mono < due_mono
 
     def freeze(self, sentence: str, published: tuple[str, ...] | None) -> None:
         """Freeze the load balancer after an error, keeping what is published until a reload."""
@@ -804,6 +834,7 @@ class Balancer:
             awaited=self.desired.awaited if self._is_replacement_overdue(now) else (),
             unserved=bool(self.unserved),
             ttl_is_minimum=self.ttl_is_minimum,
+            is_new=state == "unknown" and self._awaits_first_health(candidates, now),
             sources=tuple(source.place for source in self.lb.sources),
             dead=sum([death.endpoints for death in deaths]),
             sites=count_by_site(self.lb.sites, expected),

@@ -11,6 +11,7 @@ from sys import intern
 
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.health import Verdict
+from dnslb.model.names import is_ip_address
 from dnslb.model.operator_commands import Cordon, Override, Pause
 from dnslb.model.records import ServerLag, serial_distance
 
@@ -127,8 +128,8 @@ def _override_reason(override: Override, reason: str) -> str:
 
 
 def describe_pause(pause: Pause) -> str:
-    """Describe a pause, e.g. ``paused by kim, reason "audit"``."""
-    return f"paused by {pause.by}" + (f', reason "{pause.reason}"' if pause.reason else "")
+    """Describe a pause, e.g. ``paused by kim (reason "audit")``."""
+    return f"paused by {pause.by}" + (f' (reason "{pause.reason}")' if pause.reason else "")
 
 
 def describe_paused_change(pause: Pause) -> str:
@@ -142,6 +143,8 @@ def name_part_of_change(part: Sequence[str], added: Sequence[str], withdrawn: Se
     The change's description already lists its addresses, so they are repeated only if necessary.
     """
     noun = "address is" if len(part) == 1 else "addresses are"
+    if part and not is_ip_address(part[0]):
+        noun = "target is"  # A CNAME has only one.
     for verb, these, others in (("added", added, withdrawn), ("withdrawn", withdrawn, added)):
         if set(part) == set(these):
             if not others:
@@ -170,6 +173,23 @@ def prefix_with_overrides(
     return "; ".join(
         [*told[:_OVERRIDES_SHOWN], *([plural(more, "more override")] if more > 0 else []), why]
     )
+
+
+def with_current_health(reason: str, planned: int, current: int, total: int) -> str:
+    """Mark the count of healthy addresses in a change's reason as outdated, if it is.
+
+    ``planned`` of the ``total`` addresses were healthy when the change was planned, and ``current``
+    are healthy now. A reason that has no count is returned unchanged.
+    """
+    if planned == current:
+        return reason
+    count = f" {planned} of {total} addresses healthy"
+    return reason.replace(count, f"{count} when planned (now {current})", 1)
+
+
+TEST_WRITE_DONE = (
+    "wrote the test record _dnslb-reload TXT to check that the name servers load the zone file"
+)
 
 
 RAISES_SERIAL = (

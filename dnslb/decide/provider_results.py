@@ -21,7 +21,7 @@ from dnslb.decide.write_dispatch import WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.current_time import Now
 from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.records import Failure
+from dnslb.model.records import Change, Failure
 
 
 class ProviderResults:
@@ -145,9 +145,24 @@ class ProviderResults:
                 self._log.log("applied", change_event(change.key, change.reason), now, plan=plan_id)
         self._balancers.evaluate_soon(names)
 
+    def _describe_applied(self, zone: str, change: Change, healthy: int | None) -> str:
+        """Describe a written change; ``healthy`` addresses of its name were healthy at sending."""
+        if change.renews and change.cause == "configuration":
+            return f"zone {zone}: {explanations.TEST_WRITE_DONE}"
+        if change.renews and change.cause == "drift":
+            return f"zone {zone}: {change.reason}"
+        reason, balancer = change.reason, self._balancers.by_name.get(change.key.name)
+        if balancer is not None and healthy is not None:
+            total = len(balancer.dampers)
+            reason = explanations.with_current_health(
+                reason, healthy, balancer.healthy_count, total
+            )
+        return change_event(change.key, reason)
+
     def on_write_ended(self, event: WriteEnded, now: Now) -> None:
         plan, result = event.outcome.plan, event.outcome.result
         self._zones.news.add(plan.zone)
+        healthy = self._writer.healthy_when_sent.pop(plan.id, {})
         names = {change.key.name for change in plan.changes}
         if not isinstance(result, Failure):
             # Queue the written names for evaluation before recording their new addresses.
@@ -167,7 +182,8 @@ class ProviderResults:
             return
         self._log.count("writes", plan.zone)
         for change in plan.changes:
-            self._log.log("applied", change_event(change.key, change.reason), now, plan=plan.id)
+            text = self._describe_applied(plan.zone, change, healthy.get(change.key.name))
+            self._log.log("applied", text, now, plan=plan.id)
         if result.proxied and (zone := self._zones.by_name.get(plan.zone)) is not None:
             self._writer.confirm_proxied(zone, {c.key: plan.id for c in plan.changes}, now)
         for notice in result.notices:

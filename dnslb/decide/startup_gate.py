@@ -74,10 +74,13 @@ class StartupGate:
             self._is_open = heard >= settings.quorum
             self.closed = None if self._is_open else _describe_wait("DNS updates", settings)
         why = self.closed or self.no_withdrawals
-        self.told = None if why is None else f"{why} ({heard} finished so far)"
+        has_count = why is not None and len(settings.agents) != 1
+        self.told = f"{why} ({heard} finished so far)" if has_count else why
 
 
 def _describe_wait(what: str, settings: Settings) -> str:
+    if len(settings.agents) == 1:
+        return f"{what} wait until every endpoint has been checked"
     return (
         f"{what} wait until {settings.quorum} of {len(settings.agents)} agents have checked every "
         "endpoint"

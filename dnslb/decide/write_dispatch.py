@@ -164,6 +164,8 @@ class WriteDispatcher:
         self._due = DueTimes()
         # The approvals that each write in flight will consume, by plan id.
         self._approvals: dict[str, dict[str, tuple[RRsetKey, frozenset[str]]]] = {}
+        self.healthy_when_sent: dict[str, dict[str, int]] = {}
+        """For each write in flight, by plan id, how many addresses of each name were healthy."""
         self._held_logged: set[str] = set()
         self._journal = journal
         self.verification = PropagationTracker(zones, store, journal)
@@ -639,6 +641,8 @@ class WriteDispatcher:
         capabilities = context.settings.provider_of(zone.name).capabilities
         zone.note_write(capabilities.pause_s, context.now.mono)
         self._approvals[outgoing.id] = dict(plan.approvals)
+        names = (c.key.name for c in changes if c.key.name in context.balancers)
+        self.healthy_when_sent[outgoing.id] = {n: context.balancers[n].healthy_count for n in names}
         self.history.record_sent(outgoing, context.now)
         return [ApplyPlan(outgoing)]
 

@@ -95,4 +95,4 @@ def test_outage_alert_reports_dns_state_as_unknown_if_the_zone_is_unreadable() -
     world.start().vote_all({A: "up", B: "down"})
     world.wait(5)
     (outage,) = [one for one in world.status.attention if one.kind == "outage"]
-    assert "DNS records have not been read yet" in outage.sentence
+    assert "the current DNS records are unknown" in outage.sentence

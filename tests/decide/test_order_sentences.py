@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.decide import explanations
 from dnslb.model.operator_commands import Override
-from tests.decide.world import World, balancer, settings
+from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -54,6 +54,27 @@ def test_only_the_drained_address_is_attributed_to_the_override() -> None:
         f'withdraws {A}, {B}: {A} is drained by kim (reason "test"); '
         "1 of 3 addresses healthy, 1 drained"
     )
+
+
+def test_failover_to_a_standby_is_not_attributed_to_its_cleared_drain() -> None:
+    standby = endpoint(f"http://{B}:80", priority=1)
+    world = World(settings(balancer(WWW, A, standby))).start()
+    world.vote_all("up")
+    world.wait(5)
+    assert world.command("drain", B).ok
+    assert world.command("clear", B).ok
+    world.vote_all({A: "down"})
+    assert last(world).startswith(f"adds {B}, withdraws {A}: 1 of 2 addresses healthy")
+
+
+def test_health_count_that_changed_during_the_write_is_marked_as_outdated() -> None:
+    world = opened()
+    world.slow = True
+    world.vote_all({A: "down"})
+    world.vote_all({A: "down", B: "down"})
+    world.finish_writes()
+    text = f"{WWW} A: withdraws {A}: 2 of 3 addresses healthy when planned (now 1)"
+    assert ("applied", text) in world.log
 
 
 def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:

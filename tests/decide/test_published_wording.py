@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from dnslb.decide.alerts.wording import published_suffix
+from dnslb.decide.events_and_actions import SettingsChanged
 from tests.decide.test_deaths import WWW, die, farm, living, told
 from tests.decide.world import World, balancer, settings
 
@@ -39,7 +40,9 @@ def test_outage_alert_reports_a_flapping_address() -> None:
         world.vote_all({"192.0.2.1": state})
         world.wait(4)
     (sentence,) = told(world)
-    assert sentence.startswith(f"192.0.2.1 in {WWW} is flapping and was withdrawn from DNS")
+    assert sentence.startswith(
+        f"192.0.2.1 in {WWW} failed again (flapping) and was withdrawn from DNS"
+    )
 
 
 def test_unknown_health_raises_no_alert_during_a_normal_start() -> None:
@@ -57,3 +60,21 @@ def test_address_that_several_names_never_published_is_counted_as_endpoints() ->
     assert told(world) == [
         "2 of 4 endpoints (all at 192.0.2.1) were down when first checked and are not in DNS"
     ]
+
+
+def test_name_added_by_a_reload_raises_a_warning_only_if_its_checks_are_overdue() -> None:
+    www, api = balancer(WWW, "192.0.2.1"), balancer("api.example.org", "192.0.2.2")
+
+    def severities() -> list[str]:
+        return [row.severity for row in world.status.attention if row.kind == "unknown"]
+
+    world = living(www)
+    world.wait(30)
+    world.settings = settings(www, api)
+    world.feed(SettingsChanged(world.settings))
+    assert severities() == ["info"]
+    world.wait(11)
+    assert severities() == ["warning"]
+    world.vote_all("up")
+    assert "(up-after)" in world.status.loadbalancers[api.name].sentence
+    assert severities() == ["info"]

@@ -346,7 +346,7 @@ class OutageGrouper:
             address = next(iter(outage.addresses))
             verb = "failed" if seen else "was down when first checked"
             if names == 1 and _is_flapping(address, self._views[name]):
-                verb = "is flapping"
+                verb = "failed again (flapping)"
             return f"{address.removesuffix('.')}{where} {verb}"
         site = next(iter(outage.sites)) if len(outage.sites) == 1 else ""
         text = f"{outage.endpoints} of {total} endpoints{where}"
@@ -443,7 +443,7 @@ def _describe_common_status(status: str, limit: str, *, is_one: bool) -> str:
         "held": f", but {its} withdrawal is held for approval{limit}",
         "rejected": f" but {is_} still in DNS, because an operator rejected {its} withdrawal",
         "absent": f" and {is_} not in DNS",
-        "unknown": f"; {its} DNS records have not been read yet",
+        "unknown": "; the current DNS records are unknown",
     }.get(status) or f" but {is_} still in DNS{_WHY_PUBLISHED[status]}"
 
 
@@ -466,7 +466,7 @@ def _describe_status_in_names(status: str, names: str, limit: str) -> str:
         "withdrawn": f"was withdrawn from {names}",
         "held": f"needs approval to be withdrawn from {names}{limit}",
         "rejected": f"is still in DNS for {names} (withdrawal rejected)",
-        "published": f"is still in DNS for {names}",
+        "published": f"has not been withdrawn from {names} yet",
         "absent": f"is not in DNS for {names}",
         "unknown": f"may be in DNS for {names} (records not read yet)",
     }.get(status) or f"is kept in {names}{_WHY_PUBLISHED[status]}"

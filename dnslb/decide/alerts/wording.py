@@ -93,12 +93,13 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
     elif view.state == "unknown":
         text = f"{view.name}: {view.sentence}"
-        rows.append(StatusAlert.new("warning", "unknown", view.name, text, next_step))
+        severity: Severity = "info" if view.is_new else "warning"
+        rows.append(StatusAlert.new(severity, "unknown", view.name, text, next_step))
     elif view.state == "degraded":
         text = f"{view.name} is degraded: {view.living} of {view.total} endpoints healthy"
         if isinstance(least := settings.warn_below, float):
             least = share_of(least, view.total)
-        severity: Severity = "warning" if 0 < view.dead > view.total - least else "info"
+        severity = "warning" if 0 < view.dead > view.total - least else "info"
         rows.append(StatusAlert.new(severity, "degraded", view.name, text, next_step))
     if view.families_lost:
         family = " and ".join(view.families_lost)
@@ -129,6 +130,9 @@ def published_suffix(view: LoadBalancerView) -> str:
     if not view.published:
         return "; the name has no record of its own in DNS"
     shown = explanations.join_limited(view.published)
+    if set(view.published) < set(view.desired):
+        stay = "stays" if len(view.published) == 1 else "stay"
+        return f"; the DNS update is pending, and {shown} {stay} in DNS"
     if set(view.published) != set(view.desired):
         return f"; the DNS update is pending, so DNS still has {shown}"
     return f"; DNS {'still' if view.rule == 'keep' else 'now'} has {shown}"
@@ -386,6 +390,8 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
         return []
     where = f" at {provider}" if provider else ""
     text = f"zone {zone.name}{where}: {trouble.error}"
+    if not where and trouble.error.startswith(f"{zone.name} "):
+        text = f"zone {trouble.error}"
     if zone.came_from:
         name, before = min(zone.came_from.items())
         text = (
@@ -419,7 +425,7 @@ def provider_failure_alerts(
             where = f" at {provider}" if provider else ""
             text = f"{len(zones)} zones{where} cannot be read or written"
             if any(other.error != oldest.error for other in zones.values()):
-                text += f"; the first to fail was {name}"
+                text = f"{len(zones)} zones{where} have errors; the first to fail was {name}"
             text += f": {oldest.error}"
             severity, facts = _severity([oldest], now), _facts_of(oldest)
             rows.append(
