@@ -172,7 +172,7 @@ async def decide_at_a_follower(hands: Hands, cluster: Cluster) -> None:
     await obey(hands, "drained")
     await in_thread(lambda: cluster.wait(lambda: answer(cluster) == {"1", "2"}))
     await hands.press("w")
-    await hands.until_shown('Drained by root (reason "disk swap")')
+    await hands.until_shown("Drained by root until", '(reason "disk swap")')
     await hands.press("escape", "c")
     await obey(hands)
     await in_thread(lambda: cluster.wait(lambda: answer(cluster) == {"1", "2", "3"}))

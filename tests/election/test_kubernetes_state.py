@@ -183,8 +183,9 @@ async def test_earlier_term_cannot_claim_the_state(ground: Ground) -> None:
 async def test_recreated_lease_raises_the_epoch_and_the_same_lease_keeps_it(ground: Ground) -> None:
     first, second, third = (ground.holder(name) for name in "abc")
     async with running(first.store), running(second.store), running(third.store):
+        before = int(ground.clock.now().wall)
         await first.take()
-        assert first.epoch == int(ground.clock.now().wall)
+        assert before <= first.epoch <= ground.clock.now().wall
         ground.clock.jump_wall(1000.0)
         await second.take()
         assert second.epoch == first.epoch

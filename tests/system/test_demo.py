@@ -79,7 +79,7 @@ def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
 def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
     # In whichever round of the demo it comes in time.
     story = re.compile(
-        r"""->\ www\.demo\.test\ A\ \ 192\.0\.2\.1\ \ 192\.0\.2\.3\ \ 192\.0\.2\.4
+        r"""->\ zone\ file:\ www\.demo\.test\ A\ \ 192\.0\.2\.1\ \ 192\.0\.2\.3\ \ 192\.0\.2\.4
         .*the\ leader,\ (\w+),\ is\ killed\ \(kill\ -9\),\ and\ 192\.0\.2\.3\ crashes
         .*?\b(?!\1\b)(\w+)\ is\ the\ new\ leader""",
         re.DOTALL | re.VERBOSE,

@@ -160,7 +160,7 @@ RELOADS_S_MAX = 3.0
 """The longest time that a healthy endpoint may accept a connection without responding (see
 `RELOADS`), unless the check's timeout is longer.
 """
-NO_ANSWER_YET = Reason("other", "no response yet")
+NO_ANSWER_YET = Reason("other", "the current check is still waiting for a response")
 NOT_CHECKED_YET = Reason("other", "not checked yet")
 NOT_CHECKED_LATELY = Reason("other", "the last check result is stale")
 
