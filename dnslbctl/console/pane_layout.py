@@ -295,6 +295,8 @@ class PaneLayout(CommandActions):
 
     def paint(self) -> None:
         """Repaint everything visible that has changed."""
+        if not self.is_running:
+            return  # A timer or an event can arrive while the widgets are being removed.
         self._paint_due = False
         self._painted_at = self._clock()
         trouble = self.disconnection
@@ -316,12 +318,10 @@ class PaneLayout(CommandActions):
                 pane.rows.repaint_changed()
             self._paint_subtitle(name)
         self._paint_details()
-        # Use a slice, because the screen stack is empty during shutdown.
-        for screen in self.screen_stack[-1:]:
-            if isinstance(screen, FormScreen):
-                screen.reevaluate()
-                if changed or not self.picture.foretold:
-                    self._refresh_preview(screen)
+        if isinstance(screen := self.screen, FormScreen):
+            screen.reevaluate()
+            if changed or not self.picture.foretold:
+                self._refresh_preview(screen)
 
     def _refresh_preview(self, screen: FormScreen) -> None:
         """Refresh the open form's preview after a state change.

@@ -65,6 +65,19 @@ def test_ctrl_c_quits_even_while_a_form_is_open(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
+def test_repaint_after_shutdown_does_nothing(daemon: Daemon) -> None:
+    consoles = []
+
+    async def hand(hands: Hands) -> None:
+        consoles.append(hands.console)
+
+    drive(daemon.path, hand, size=SIZE)
+    (console,) = consoles
+    console._changed = {"members"}
+    console.paint()
+    assert console._changed == {"members"}
+
+
 def test_changing_a_choice_withdraws_the_confirmation(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("4", "x", "right", "tab", "y")
