@@ -741,8 +741,11 @@ class Balancer:
     def _awaits_first_health(self, candidates: list[AddressCandidate], now: Now) -> bool:
         """Return whether new addresses are in the normal wait for their first health state.
 
-        This also schedules an evaluation for when the first check results become overdue.
+        The wait is not normal while a published address is down. This also schedules an evaluation
+        for when the first check results become overdue.
         """
+        if any(c.published and not (c.lives or c.unsure or c.is_taken_out) for c in candidates):
+            return False
         if any(c.up_after_s and self.dampers[c.address].settled is None for c in candidates):
             return True
         if not (candidates and all(c.is_unchecked for c in candidates)):

@@ -78,3 +78,13 @@ def test_name_added_by_a_reload_raises_a_warning_only_if_its_checks_are_overdue(
     world.vote_all("up")
     assert "(up-after)" in world.status.loadbalancers[api.name].sentence
     assert severities() == ["info"]
+
+
+def test_wait_for_a_new_address_is_a_warning_while_a_published_address_is_down() -> None:
+    world = World(settings(balancer(WWW, "192.0.2.1", "192.0.2.2", up_after_s=600.0)))
+    world.publish(WWW, "192.0.2.1")
+    world.start()
+    world.vote_all({"192.0.2.1": "down", "192.0.2.2": "up"})
+    world.wait(30)
+    assert world.dns(WWW) == ("192.0.2.1",)
+    assert [row.severity for row in world.status.attention if row.kind == "unknown"] == ["warning"]
