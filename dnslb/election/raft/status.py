@@ -640,7 +640,8 @@ class ClusterStatus:
     @property
     def _command_to_add(self) -> str:
         """The command that adds this member to the cluster, or updates its address."""
-        return alert_text.add_voter_command(self._me.id, self._me.address)
+        # The dnslbctl of 0.1.0 requires the last argument, the previous index.
+        return f"{alert_text.add_voter_command(self._me.id, self._me.address)} 0"
 
     @property
     def _facts_to_add(self) -> AlertFacts:

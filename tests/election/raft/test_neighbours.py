@@ -128,7 +128,7 @@ async def test_waiting_node_suggests_the_id_of_a_stopped_sibling_member(
         b = await made.open("b")
         await trio.sleep(2)
         assert b.steps[WAITING, "b"].startswith(
-            "run on a current member: dnslbctl raft add_voter b b:1"
+            "run on a current member: dnslbctl raft add_voter b b:1 0"
         )
         await made.shut(a)
         c = await made.open("c")
