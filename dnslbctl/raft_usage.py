@@ -110,10 +110,13 @@ def _example(words: str) -> list[str]:
     return ["", "example:", f"  {DNSLBCTL} {words}"]
 
 
-def help_lines() -> list[str]:
-    """Return the list of Raft commands for `dnslbctl raft --help`."""
+def help_lines(program: str = DNSLBCTL) -> list[str]:
+    """Return the list of Raft commands for the help of `dnslbctl raft` or `raftadmin`."""
     rows = [(usage_of(command), TEXTS[command]) for command in COMMANDS]
-    rows = sorted([*rows, (SAVE, SAVE_TEXT)])
+    if program == DNSLBCTL:
+        rows = sorted([*rows, (SAVE, SAVE_TEXT)])
+    else:  # raftadmin requires every argument
+        rows = [(usage.replace("[", "").replace("]", ""), text) for usage, text in rows]
     lines = []
     for usage, text in rows:
         lines += [f"  {usage:<21}{text}"] if len(usage) < 20 else [f"  {usage}", f"{'':23}{text}"]

@@ -30,7 +30,14 @@ from dnslbctl.client import (
     Refused,
     Unreached,
 )
-from dnslbctl.raft_usage import COMMANDS, MULTI, RAFTADMIN, RaftUsageError, parse_raft_command
+from dnslbctl.raft_usage import (
+    COMMANDS,
+    MULTI,
+    RAFTADMIN,
+    RaftUsageError,
+    help_lines,
+    parse_raft_command,
+)
 from dnslbctl.session import COMMAND_TIMEOUT_S, CommandSession
 
 PAUSE_S = 0.5
@@ -47,6 +54,27 @@ FUTURES = frozenset(
     )
 )
 """Commands that the Go raftadmin runs in two steps: get an operation token, then await it."""
+_USAGE = """\
+Usage: raftadmin [options] <host:port> <command> <args...>
+
+Administer a dnslb Raft cluster. See also dnslbctl raft --help.
+
+Options:
+  -leader              send the command to the leader among multi:///HOST:PORT,HOST:PORT,...
+  -ca FILE             CA certificate for verifying members
+  -crt FILE            client certificate
+  -key FILE            private key of the client certificate
+  -timeout DURATION    limit the wait for a connection, and for the response
+  -async               print an operation token instead of waiting for the result
+  -json                print the result as JSON
+  -yes, -health_check_service NAME
+                       accepted for compatibility, and ignored
+
+Commands:"""
+
+
+class _HelpRequested(Exception):
+    """The command line has `-h` or `-help` among its options."""
 
 
 def run(words: Sequence[str]) -> int:
@@ -54,6 +82,10 @@ def run(words: Sequence[str]) -> int:
     try:
         given, rest = _read_options([*words])
         command, call = _read_call(given, rest)
+    except _HelpRequested:
+        commands = help_lines(RAFTADMIN)
+        sys.stderr.write("\n".join([_USAGE, *commands, ""]))
+        return 2
     except RaftUsageError as error:
         log(str(error))
         return 1
@@ -84,7 +116,7 @@ def log(text: str) -> None:
 def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
     """Split the arguments into options and the rest, as Go's flag package does.
 
-    Raises `cli.UsageError` for an unknown or malformed option.
+    Raises `cli.UsageError` for an unknown or malformed option, and `_HelpRequested`.
     """
     given: dict[str, str] = {}
     while words and words[0].startswith("-"):
@@ -92,6 +124,8 @@ def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
         if word == "--":
             break
         option, equals, value = word.removeprefix("-").removeprefix("-").partition("=")
+        if option in ("h", "help"):
+            raise _HelpRequested
         if option in _BOOLEAN_FLAGS:
             if equals and value not in (*_TRUE, *_FALSE):
                 raise cli.UsageError(f"-{option}: expected true or false, not {value!r}")

@@ -228,3 +228,11 @@ def test_waiting_for_a_member_ends_at_the_timeout(tried: Tried) -> None:
         assert logged(err).startswith("Waiting: cannot reach ")
         assert refused in err
         assert err.count(advice) == 1
+
+
+@pytest.mark.parametrize("words", ["--help", "-leader -h"])
+def test_help_prints_the_usage_on_standard_error(words: str, tried: Tried) -> None:
+    code, out, err = tried.raftadmin(*words.split())
+    assert (code, out) == (2, "")
+    assert err.startswith("Usage: raftadmin [options] <host:port> <command> <args...>\n")
+    assert "  add_voter ID ADDRESS PREVIOUS_INDEX\n" in err
