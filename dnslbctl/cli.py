@@ -121,7 +121,7 @@ OPTIONS = (
     Option("--ca", "FILE", "CA certificate for verifying members", completes="files"),
     Option("--crt", "FILE", "client certificate", completes="files"),
     Option("--key", "FILE", "private key of the client certificate", completes="files"),
-    Option("--lb", "NAME", "limit a command on endpoints to this load balancer", completes="names"),
+    Option("--lb", "NAME", "select only the endpoints of this load balancer", completes="names"),
     Option("--output", "FORMAT", "output format: text (default) or json", choices=_FORMATS),
     Option("--json", "", "same as -o json"),
     Option("--timeout", "S", "timeout (default: 10 s for queries, 30 s for changes)"),

@@ -190,7 +190,7 @@ class PreviewBuilder:
                 self._preview["forbids"] = forbids
         else:
             self._add_effect(
-                f"{_format_healthy_change(one)}, min-published {one.view.min_published}"
+                f"{_format_healthy_change(one)} (min-published {one.view.min_published})"
             )
             if one.remainder == "nothing":
                 forbids = "cannot drain the last healthy endpoint"
@@ -246,7 +246,7 @@ class PreviewBuilder:
             )
             self._preview["confirm"] = True
             return
-        self._add_effect(f"{_format_healthy_change(one)}; it is treated as down")
+        self._add_effect(f"it is treated as down; {_format_healthy_change(one)}")
         if len(one.remain) < (least := one.view.min_published):
             self._warn(f"min-published is {least}, so at least that many addresses stay in DNS")
 
@@ -321,7 +321,7 @@ class PreviewBuilder:
             self._preview["left_out"] += one.orders
         else:
             least = one.view.min_published
-            self._add_effect(f"{_format_healthy_change(one)}, min-published {least}", one.name)
+            self._add_effect(f"{_format_healthy_change(one)} (min-published {least})", one.name)
             self._warn_below_minimum(one)
             self._warn_priority_failover(one)
         self._list_subjects(one.orders)
@@ -489,7 +489,9 @@ class PreviewBuilder:
 
 
 def _format_healthy_change(one: TargetedEndpoints) -> str:
-    return f"healthy {len(one.living)} → {len(one.remain)}"
+    before, after = len(one.living), len(one.remain)
+    change = f"stay at {after}" if before == after else f"drop from {before} to {after}"
+    return f"healthy endpoints {change}"
 
 
 def _pluralize(number: int, noun: str, plural: str = "s") -> str:

@@ -59,9 +59,10 @@ def help_text(ink: TextStyler) -> Text:
         sign = _SYMBOLS[name][0 if ink.unicode else 1]
         text.append(f"  {sign}           ", ink.style(tone))
         text.append(f"{meaning}\n")
-    strip = sparkline.health((1, 0.5, 0, None), ink.unicode)
+    strip = sparkline.health((1, 0.5, 0), ink.unicode)
+    no_data = sparkline.health((None,), ink.unicode)
     text.append(f"  {strip:12}", ink.style("warn"))
-    text.append("share of down votes per minute (last symbol: no data)")
+    text.append(f"share of down votes per minute; {no_data} means no data")
     return text
 
 

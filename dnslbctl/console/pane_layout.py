@@ -430,7 +430,11 @@ class PaneLayout(CommandActions):
         # explain the status.
         if detail and not self._panes["now"].rows.keys:
             status = [[(f"{'status':12}", "dim"), (detail, "")]]
-        return [*status, *client_impact_lines(picture, rows), *overview(picture, rows)]
+        return [*status, *self._impact_lines(), *overview(picture, rows)]
+
+    def _impact_lines(self) -> list[Line]:
+        is_stale = self.disconnection is not None
+        return client_impact_lines(self.picture, self.rows, is_stale=is_stale)
 
     def _page_of(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""
@@ -448,7 +452,7 @@ class PaneLayout(CommandActions):
                 between: list[Line] = [[]] if about else []
                 picture, rows = self.picture, self.rows
                 return [
-                    *client_impact_lines(picture, rows),
+                    *self._impact_lines(),
                     *about,
                     *between,
                     *overview(picture, rows),

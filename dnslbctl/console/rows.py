@@ -13,9 +13,11 @@ from dnslb.api.codec import from_time
 from dnslbctl import display_terms as words, sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
 from dnslbctl.output import Span, Terminal, sanitize, short_duration, time_left
+from dnslbctl.pages.alerts import display_subject
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
 from dnslbctl.pages.events import event_message
+from dnslbctl.pages.members import role_of
 from dnslbctl.viewmodel import BalancerModel, EndpointRow, Key, ViewModel
 
 BEHIND_ENTRIES = 100
@@ -94,7 +96,7 @@ class RowFormatter(RenderContext):
         if row["kind"] == "outage":
             return "outage"
         held = self.picture.held_change(row["subject"])
-        return row["subject"] if held is None else f"{held['name']} {held['type']}"
+        return display_subject(row) if held is None else f"{held['name']} {held['type']}"
 
     def action_label(self, row: messages.Attention) -> str:
         """Return the label of what `x` does for an alert, or "" if it does nothing."""
@@ -194,9 +196,10 @@ class RowFormatter(RenderContext):
             if change["state"] == "applied":
                 continue  # `published` already reflects an applied change
             if (goes and row.published) or (comes and not row.published):
-                state = {"pending": "soon", "applying": "now"}.get(change["state"])
-                to = self.mark("to")
-                return f"{word} {to} {state or change['state']}", CHANGES[change["state"]][1]
+                if change["error"] or change["state"] == "failed":
+                    return f"still {word}", "bad"
+                then = "held" if change["state"] == "held" else "out" if goes else "in"
+                return f"{word} {self.mark('to')} {then}", CHANGES[change["state"]][1]
         return word, "warn" if dns_differs_from_health(
             row.counts_as, published=row.published
         ) else "dim"
@@ -208,13 +211,13 @@ class RowFormatter(RenderContext):
         if member is None:
             return ()
         own = next((m for m in self.picture.members if m["self"]), member)
-        leads = member["role"] == "leader"
+        leads = role_of(member) == "leader"
         heard = member["last_contact_seconds"]
         mark, word, tone = member_state(member)
         behind = member["lag"]
         return (
             (sanitize(member["id"]), "bold" if leads else ""),
-            (member["role"], "key" if leads else ""),
+            (role_of(member), "key" if leads else ""),
             (member["suffrage"], "" if member["suffrage"] == "voter" else "held"),
             (f"{self.mark(mark)} {word}", tone),
             (

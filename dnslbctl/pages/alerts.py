@@ -23,9 +23,13 @@ _KIND_TITLES = {
     "certificate-ends": "certificate expiry",
     "certificate-not-in-force": "certificate not in use",
     "cname": "record type conflict",
+    "config-differs": "configuration mismatch",
     "config-refused": "reload rejected",
+    "config-restart": "restart required",
     "dead-hint": "failed address in HTTPS record",
     "decides-alone": "health reports not shared",
+    "disagreement": "agents disagree",
+    "disagreements": "agents disagree",
     "endpoints-from": "discovery problem",
     "family-down": "address family down",
     "frozen": "not updated",
@@ -36,11 +40,14 @@ _KIND_TITLES = {
     "held-return": "failback needs approval",
     "held-wildcard": "wildcard conflict",
     "held-withdrawal": "needs approval",
+    "long-ttl": "TTL slows failover",
+    "no-quorum-of-agents": "too few votes",
     "not-loaded": "zone file not loaded",
     "not-ready": "cannot fail over",
     "plan-refused": "safety check failed",
     "raft-address": "member address mismatch",
     "raft-copy": "cloned member",
+    "raft-no-leader": "no leader",
     "raft-no-reserve": "no failure tolerance",
     "raft-refused": "connection rejected",
     "raft-silent": "member unreachable",
@@ -95,11 +102,16 @@ def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal)
 def _title(row: messages.Attention) -> str:
     if row["kind"] == OUTAGE:
         return "endpoint failure" if row["severity"] == "info" else OUTAGE
-    if row["kind"] == "server-silent":
-        return row["about"].get("server", row["subject"])
     # A failback is approved by its name or site, which is not a change id.
     is_id = row["kind"] != "held-return" and row["subject"] in row["about"].get("held", ())
-    return f"change {row['subject']}" if is_id else row["subject"]
+    return f"change {row['subject']}" if is_id else display_subject(row)
+
+
+def display_subject(row: messages.Attention) -> str:
+    """Return an alert's subject for display, where the stored identifier would read badly."""
+    if row["kind"] == "server-silent":
+        return row["about"].get("server", row["subject"])
+    return row["subject"].removeprefix("-") if row["kind"] == "config-restart" else row["subject"]
 
 
 def alert_lines(
@@ -135,4 +147,7 @@ def _kind(row: messages.Attention, subject: str) -> str:
     kind = sanitize(row["kind"])
     if kind in (subject, OUTAGE):
         return ""
-    return f"  {_KIND_TITLES[kind]} ({kind})" if kind in _KIND_TITLES else f"  {kind}"
+    title = _KIND_TITLES.get(kind, kind)
+    if kind == "server-silent" and "server" not in row["about"]:
+        title = "unreachable"  # The subject is already "the DNS server".
+    return f"  {title}" if kind in title.split() else f"  {title} ({kind})"

@@ -249,9 +249,10 @@ def change_lines(change: messages.Change, mark: str, tone: str, sight: RenderCon
 
 def record_heading(change: messages.Change) -> Line:
     """Render the record that a change affects: name, type, TTL and change id."""
+    ttl = f"ttl {change['ttl']}" if change["after"] or not change["before"] else "deletion"
     return [
         (f"{sanitize(change['name'])} {change['type']}", "bold"),
-        (f"  ttl {change['ttl']}  {sanitize(change['id'])}", "dim"),
+        (f"  {ttl}  {sanitize(change['id'])}", "dim"),
     ]
 
 

@@ -44,7 +44,7 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
     rows = [
         (
             f"{member['id']} (here)" if member["self"] else member["id"],
-            member["role"],
+            role_of(member),
             member["suffrage"],
             "-" if member["self"] else _last_seen(member),
             "-" if member["lag"] is None else f"{member['lag']:,}",
@@ -56,6 +56,11 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
     ]
     header = ("MEMBER", "ROLE", "VOTING", "LAST SEEN", "LAG", "VERSION", "CONFIG", "ADDRESS")
     return table(header, rows, terminal, right=(3, 4))
+
+
+def role_of(member: messages.Member) -> str:
+    """Return a member's role for display; the role of an unreachable member cannot be known."""
+    return "unknown" if is_unreachable(member) else member["role"]
 
 
 def _last_seen(member: messages.Member) -> Cell:
@@ -86,7 +91,7 @@ def member_lines(member: messages.Member) -> list[Line]:
         ("version", member["version"]),
         ("config", member["config_digest"]),
     )
-    lines: list[Line] = [[(sanitize(member["id"]), "bold"), (f"  {member['role']}", "dim")]]
+    lines: list[Line] = [[(sanitize(member["id"]), "bold"), (f"  {role_of(member)}", "dim")]]
     return [
         *lines,
         *([(f"{what}  ", "dim"), (sanitize(said) or "unknown", "")] for what, said in shown),

@@ -8,7 +8,7 @@ from dnslb.api.codec import from_time
 from dnslbctl import sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, STATES, override_target
 from dnslbctl.failover_times import still_cached
-from dnslbctl.output import addresses, count, sanitize, short_duration, time_left
+from dnslbctl.output import addresses, count, record_value, sanitize, short_duration, time_left
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
 from dnslbctl.pages.status import addresses_in_dns, describe_failed_addresses
@@ -69,12 +69,17 @@ def client_impact_banner(status: messages.Status, sight: RenderContext) -> str:
     return said
 
 
-def client_impact_lines(picture: ViewModel, sight: RenderContext) -> list[Line]:
+def client_impact_lines(
+    picture: ViewModel, sight: RenderContext, *, is_stale: bool = False
+) -> list[Line]:
     """Render the line that states whether clients get failed addresses.
 
     It is shown above the alerts, and is omitted when the banner already reports an impact.
+    `is_stale` is true if the console has lost its connection to the daemon.
     """
     status = picture.status
+    if is_stale:
+        return [[(f"{'impact':12}", "dim"), ("unknown while dnslb is unreachable", "warn")]]
     if client_impact_banner(status, sight) or not status["loadbalancers"]["total"]:
         return []
     unknown = picture.counts()["unknown"]
@@ -84,6 +89,8 @@ def client_impact_lines(picture: ViewModel, sight: RenderContext) -> list[Line]:
     if dead and dead["addresses"]:
         said = f"clients get {count(dead['addresses'], 'failed address', 'failed addresses')}"
         tone = "warn"
+    elif problem := _record_problem(picture):
+        said, tone = problem, "warn"
     elif cached := still_cached(picture.changes, sight.now_s):
         said, tone = cached, "warn"
     elif status["provider"] is not None and (unread := status["unread_names"]):
@@ -91,9 +98,26 @@ def client_impact_lines(picture: ViewModel, sight: RenderContext) -> list[Line]:
     elif unknown:
         said = f"possible: the health of {count(unknown, 'endpoint')} is unknown"
         tone = "warn"
+    elif any(row["severity"] == "critical" for row in status["attention"]):
+        said, tone = "no failed address is known to be in DNS, but see the alerts", "warn"
     elif status.get("dns", "unknown") in ("unasked", "unknown"):
-        said, tone = "none known; the name servers were not checked", ""
+        said, tone = "none known (not confirmed by the name servers)", ""
     return [[(f"{'impact':12}", "dim"), (said, tone)]]
+
+
+def _record_problem(picture: ViewModel) -> str:
+    """Describe the names without addresses, or else one with an unchecked address; "" if none."""
+    if picture.status["provider"] is None:
+        return ""
+    if empty := [name for name, one in picture.lbs.items() if one.head["published"] == []]:
+        who = f"{sanitize(empty[0])} has" if len(empty) == 1 else f"{len(empty):,} names have"
+        return f"{who} no addresses in DNS"
+    for name, one in picture.lbs.items():
+        unwanted = set(one.head["published"] or ()).difference(one.head["desired"])
+        if unwanted and (unchecked := unwanted.difference(row.address for row in one.rows)):
+            address = record_value(min(unchecked))
+            return f"unknown: {sanitize(name)} points to {address}, which is not health-checked"
+    return ""
 
 
 def _names(picture: ViewModel) -> Line:

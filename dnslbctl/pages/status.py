@@ -69,8 +69,7 @@ def status_page(
     if urgent:
         lines += [*alerts_page(urgent, at, terminal), ""]
     rows: list[Sequence[Cell]] = [_loadbalancer_counts(status)]
-    if status["endpoints"]["total"]:
-        rows.append(("endpoints", f"{_endpoint_counts(status)}; {addresses_in_dns(status)}"))
+    rows += _endpoint_rows(status)
     rows += _override_rows(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
     if status["role"] == "waiting" and not status["agents"]:
@@ -85,7 +84,8 @@ def status_page(
         rows.append(("last write", text_of(newest)))
     if times_s := failover_times_s(changes):
         summary = summarize_failover_times(times_s)
-        rows.append(("withdrawal", f"{summary} from the first failed check until DNS changed"))
+        span = "from the first failed check until DNS changed, including any pauses"
+        rows.append(("withdrawal", f"{summary} {span}"))
     if cached := still_cached(changes, from_time(at)):
         rows.append(("caches", (cached, "warn")))
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
@@ -98,13 +98,22 @@ def status_page(
     return lines
 
 
+def _endpoint_rows(status: messages.Status) -> list[Sequence[Cell]]:
+    """Return the endpoints' health and the addresses in DNS, in two rows if either is uncertain."""
+    if not status["endpoints"]["total"]:
+        return []
+    health, records = _endpoint_counts(status), addresses_in_dns(status)
+    if status["loadbalancers"]["unknown"] or status["unread_names"]:
+        return [("endpoints", health), ("records", records)]
+    return [("endpoints", f"{health}; {records}")]
+
+
 def _endpoint_counts(status: messages.Status) -> str:
     up, total = status["endpoints"]["living"], status["endpoints"]["total"]
     if is_health_unknown(status):
         return f"{total:,}, health unknown"
-    unknown = status["loadbalancers"]["unknown"]
-    note = f" (health of {count(unknown, 'name')} unknown)" if unknown and up < total else ""
-    return f"{up:,} of {total:,} up{note}"
+    is_uncertain = status["loadbalancers"]["unknown"] and up < total
+    return f"{up:,} of {total:,} {'known to be up' if is_uncertain else 'up'}"
 
 
 def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
@@ -165,7 +174,9 @@ def addresses_in_dns(status: messages.Status) -> str:
         text += " (last known state)"
     elif _in_dns_or_zone(status) != "in DNS":
         text += " (not confirmed by the name servers)"
-    return f"{text}; the records of {count(unread, 'name')} are unknown" if unread else text
+    if unread:
+        text += f", not counting {count(unread, 'name')} whose records have not been read"
+    return text
 
 
 def format_published_count(status: messages.Status) -> str:
@@ -284,11 +295,31 @@ def _agents(agents: Sequence[messages.Agent]) -> tuple[Cell]:
 
 def _changes_summary(status: messages.Status) -> tuple[Cell]:
     pending, held = status["pending_changes"], status["held_changes"]
+    if not pending and (blocked := _names_blocked_by_zone_errors(status)):
+        more = f" and {count(len(blocked) - 1, 'more name')}" if len(blocked) > 1 else ""
+        also = f"; {held:,} held for approval" if held else ""
+        return ((f"blocked for {blocked[0]}{more} by a zone error{also}", "warn"),)
     if not pending and not held:
         return ("none pending",)
     counts = ((pending, "pending"), (held, "held for approval"))
     text = ", ".join(f"{number:,} {state}" for number, state in counts if number)
     return ((f"{text}; see dnslbctl changes", "warn" if held else ""),)
+
+
+def _names_blocked_by_zone_errors(status: messages.Status) -> list[str]:
+    """Return the unhealthy names whose records are out of date in a zone that has an error.
+
+    The daemon plans no changes for a zone that it cannot read, so these do not count as pending.
+    """
+    failing = {zone["name"] for zone in status["zones"] if zone["error"]}
+    return [
+        lb["name"]
+        for lb in status["troubled"]
+        if lb["zone"] in failing
+        and lb["state"] != "unknown"
+        and lb["published"] is not None
+        and set(lb["published"]) != set(lb["desired"])
+    ]
 
 
 def _zone(zone: messages.Zone, status: messages.Status) -> Cell:

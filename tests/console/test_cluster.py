@@ -263,7 +263,7 @@ def test_remote_console_fails_over_to_next_member(tmp_path: Path, cluster: Clust
         await in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
         await hands.until(lambda: hands.console.picture.status["instance_id"] != "m1")
         await hands.until(lambda: leader(hands) in ("m2", "m3"))
-        await hands.until_shown("healthy 3 → 2")
+        await hands.until_shown("healthy endpoints drop from 3 to 2")
         await obey(hands, "drained")
         assert hands.console.picture.orders[0]["by"] == "eve"
 
@@ -315,7 +315,7 @@ def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Clus
     tmux.keys("g")
     tmux.until(lambda screen: ">   192.0.2.1 http" in screen)
     tmux.keys("d")
-    tmux.until_shown("Drain", "healthy 3 → 2", "enter a reason")
+    tmux.until_shown("Drain", "healthy endpoints drop from 3 to 2", "enter a reason")
     tmux.write("disk swap")
     tmux.until_shown("--reason 'disk swap' --for 2h")
     tmux.keys("Down", "Down", "Down", "Enter")

@@ -160,7 +160,7 @@ def test_a_server_is_drained_and_the_drain_extended(live: Live, watch: Watch) ->
     watch.tmux.keys("2", "/")
     watch.tmux.write("127.0.5.2")
     watch.tmux.keys("Enter", "Down")
-    watch.press("d", "Drain", "healthy 6 → 5", "enter a reason")
+    watch.press("d", "Drain", "healthy endpoints drop from 6 to 5", "enter a reason")
     watch.tmux.write("disk swap")
     watch.tmux.until_shown("'disk swap' --for 2h")
     watch.tmux.keys("Tab", "Tab", "Tab", "Enter")

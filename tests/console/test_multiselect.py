@@ -43,8 +43,8 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
         await hands.write("disk swap")
         await hands.until_shown(
             "2 endpoints of 2 names",
-            "www.example.org  healthy 3 → 2",
-            "mail.example.org  healthy 3 → 2",
+            "www.example.org  healthy endpoints drop from 3 to 2",
+            "mail.example.org  healthy endpoints drop from 3 to 2",
             WWW,
             MAIL,
         )
@@ -91,7 +91,9 @@ def test_drain_of_all_endpoints_of_a_name_is_disabled(daemon: Daemon) -> None:
         assert hands.form.query_one("#do", Button).disabled
         await hands.press("escape", "f", "tab")
         await hands.write("move")
-        await hands.until_shown("mail.example.org  healthy 3 → 0", "type y to confirm")
+        await hands.until_shown(
+            "mail.example.org  healthy endpoints drop from 3 to 0", "type y to confirm"
+        )
 
     drive(daemon.path, hand, size=(100, 40))
     assert daemon.shown.commands == []

@@ -239,7 +239,9 @@ def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
         await hands.until(lambda: hands.console.picture.lbs[view.name].head["min_published"] == 3)
         await hands.press("d")
         await hands.write("because")
-        await hands.until_shown("healthy 3 → 2, min-published 3", "fewer than min-published")
+        await hands.until_shown(
+            "healthy endpoints drop from 3 to 2 (min-published 3)", "fewer than min-published"
+        )
         button = hands.form.query_one("#do", Button)
         assert button.disabled
         await hands.press("tab", "tab")
@@ -311,7 +313,7 @@ async def _cut_under_a_form(hands: Hands, between: Wire) -> None:
     assert hands.form.query_one("#do", Button).disabled
     await between.start()
     await hands.until(lambda: not hands.console.offline)
-    await hands.until_shown("healthy 3 → 2")
+    await hands.until_shown("healthy endpoints drop from 3 to 2")
     assert "disk swap" in hands.text, "what was typed is still there"
     assert not hands.form.query_one("#do", Button).disabled
 

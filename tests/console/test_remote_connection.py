@@ -109,7 +109,7 @@ def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Pa
             await drain(hands)
             await asyncio.to_thread(stack.close)
             await hands.until(lambda: client.path == second.address and not hands.console.offline)
-            await hands.until_shown("healthy 3 → 2")
+            await hands.until_shown("healthy endpoints drop from 3 to 2")
             assert "disk swap" in hands.text, "the form is still there, with what was typed"
             await order(hands)
             await hands.until_shown("done", "Close")

@@ -112,7 +112,7 @@ def test_command_previews_match_golden_file() -> None:
 def test_address_is_healthy_only_if_all_its_monitors_are_up() -> None:
     status = picture(lb("web", at("", 1), ep("tcp://192.0.2.1:81", "down"), at("", 2)))
     told = preview(status, *on("drain", "web 2"))
-    assert told["effects"][0]["text"].startswith("healthy 1 → 0")
+    assert told["effects"][0]["text"].startswith("healthy endpoints drop from 1 to 0")
     assert told["forbids"]
 
 

@@ -336,3 +336,12 @@ def test_zone_row_omits_an_error_that_its_root_cause_shows(cause: str, ending: s
     assert f"the last 2 attempts failed{ending}" in " ".join(
         " ".join(status_page(shown, WIDE)).split()
     )
+
+
+def test_withdrawal_blocked_by_a_zone_error_is_not_shown_as_none_pending() -> None:
+    www = lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80"))
+    www = replace(www, state="degraded", desired=("192.0.2.1",))
+    shown = status(picture(www, zones={www.zone: ANSWERED}))
+    assert "none pending" in "\n".join(status_page(shown, WIDE))
+    shown["zones"][0]["error"] = "connection refused"
+    assert "blocked for www.example.org by a zone error" in "\n".join(status_page(shown, WIDE))
