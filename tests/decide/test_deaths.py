@@ -150,9 +150,11 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     die(world, *[f"192.0.{i}.{j}" for i in range(3) for j in range(4)])
     (sentence,) = told(world)
     assert sentence == (
-        "12 of 40 endpoints failed but are still in DNS as a last resort; "
-        "lb0.example.org, lb1.example.org and 1 other name are down"
+        "lb0.example.org, lb1.example.org and lb2.example.org are down: "
+        "12 of 40 endpoints failed but are still in DNS as a last resort"
     )
+    die(world, *[f"192.0.3.{j}" for j in range(4)])
+    assert ", lb2.example.org and 1 other name are down: 16 of 40 " in told(world)[0]
 
 
 def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
@@ -160,9 +162,21 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     die(world, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
     (sentence,) = told(world)
     assert sentence == (
-        "5 of 40 endpoints failed; 1 was withdrawn from DNS and 4 are kept in DNS as a last "
-        "resort; lb0.example.org is down"
+        "lb0.example.org is down: 5 of 40 endpoints failed; 1 was withdrawn from DNS and 4 are "
+        "kept in DNS as a last resort"
     )
+
+
+def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
+    world = living(balancer(WWW, "192.0.2.1"), balancer(API, "192.0.2.1", "192.0.2.2"))
+    die(world, "192.0.2.1")
+    (row,) = outages(world)
+    assert row.sentence == (
+        f"{WWW} is down: 192.0.2.1 failed; it was withdrawn from {API}, and is kept in {WWW} as a "
+        "last resort"
+    )
+    assert row.facts is not None
+    assert row.facts.names == (WWW, API)
 
 
 def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
@@ -239,7 +253,7 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
 
     world = living(named(WWW), named(API))
     die(world, "192.0.2.1")
-    assert told(world) == ["192.0.2.1 failed; it was withdrawn from 2 names"]
+    assert told(world) == [f"192.0.2.1 failed; it was withdrawn from {API} and {WWW}"]
     die(world, "192.0.2.2")
     assert told(world) == ["4 of 6 endpoints (all at site fra) failed and were withdrawn from DNS"]
     assert {row.kind for row in world.status.attention if row.part_of} == {"degraded", "site-down"}

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, WriteEnded
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.readiness import Blocker
@@ -262,3 +263,13 @@ def test_provider_specific_alias_is_reported_once_and_not_called_a_cname() -> No
     (alert,) = (one for one in world.status.attention if one.severity == "critical")
     assert alert.sentence == f"{name} cannot fail over: {name} has a record of type ALIAS"
     assert "CNAME" not in str(alert)
+
+
+def test_refused_write_of_a_blocked_name_is_grouped_under_its_readiness_alert() -> None:
+    world = started({NAMES[3]: INCLUDED})
+    world.vote_all({pair(3)[0]: "down"})
+    world.wait(5)
+    rows = link_to_root_causes(world.status.attention, world.status.zones)
+    (row,) = [row for row in rows if row.kind == "zone-error"]
+    assert row.part_of == NAMES[3]
+    assert row.next.startswith("make the fix that the error describes")

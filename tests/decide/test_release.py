@@ -39,7 +39,7 @@ def test_alert_for_a_released_name_without_records_reports_no_addresses() -> Non
     assert world.command("sync").ok
     (row,) = world.status.attention
     assert row.sentence.endswith("has no addresses in DNS")
-    assert row.next == f"to stop managing it, run dnslbctl release {OLD}"
+    assert row.next == f"to give up ownership and clear this alert, run dnslbctl release {OLD}"
     assert world.command("release", OLD).ok
     assert world.status.attention == ()
 

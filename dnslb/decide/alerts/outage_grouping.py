@@ -11,6 +11,7 @@ from bisect import bisect, insort
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from heapq import nsmallest
 from itertools import chain, count, islice
 from operator import attrgetter
 from typing import Literal, NamedTuple
@@ -38,8 +39,8 @@ OUTAGE_SPAN_S_MAX = 60.0
 """A failure more than this many seconds after an outage began starts a new outage."""
 _APPROVE_IDS_MAX = 100
 """The maximum number of change ids that one ``dnslbctl approve`` command accepts."""
-_NAMES_SHOWN_MAX = 2
-"""The maximum number of load balancers that an outage alert mentions by name."""
+_NAMES_SHOWN_MAX = 3
+"""The maximum number of load balancers that one clause of an outage alert lists by name."""
 _OUTAGE_ALERTS_MAX = 100
 """The maximum number of outages that get a summary alert, newest first.
 
@@ -71,6 +72,8 @@ _WHY_PUBLISHED: Mapping[str, str] = {
     "recovery": " for a grace period after a total outage",
 }
 """The statuses of addresses that are still in DNS, each with the phrase that explains it."""
+_STATUS_ORDER = ("withdrawn", "held", "rejected", *_WHY_PUBLISHED, "absent", "unknown")
+"""The order in which an outage alert reports the DNS statuses."""
 
 
 class _FailedAddress(NamedTuple):
@@ -314,7 +317,7 @@ class OutageGrouper:
         sentence = self._describe_failures(outage) + _describe_dns_status(outage, waiting, limit)
         if len(outage.names) > 1:
             if down:
-                sentence += f"; {_describe_down_names(down)}"
+                sentence = f"{_list_names(down)} {explanations.is_or_are(down)} down: {sentence}"
         elif down:
             sentence = f"{name} is down: {sentence}"
             if outage.fates.keys().isdisjoint(_WHY_PUBLISHED):
@@ -325,13 +328,13 @@ class OutageGrouper:
             sentence += "; no other endpoint is known to be healthy"
         if halved := [name for name in outage.names if self._views[name].families_lost]:
             (family,) = self._views[halved[0]].families_lost
-            sentence += (
-                f"; no healthy {family} address for "
-                f"{explanations.join_limited(halved, _NAMES_SHOWN_MAX)}"
-            )
-        mentioned = down[:_NAMES_SHOWN_MAX] if len(outage.names) > 1 else [name]
+            sentence += f"; no healthy {family} address for {_list_names(halved)}"
+        groups: list[Collection[str]] = [down] if len(outage.names) > 1 else [[name]]
+        if outage.is_of_one_address:
+            groups += _names_by_status(outage, waiting).values()
+        mentioned = chain.from_iterable(map(_shown_names, [*groups, halved]))
         next_step, facts = _next_step(outage, waiting)
-        facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *halved[:_NAMES_SHOWN_MAX]])))
+        facts = facts._replace(names=tuple(dict.fromkeys(mentioned)))
         return StatusAlert.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
 
     def _describe_failures(self, outage: _Outage) -> str:
@@ -368,12 +371,17 @@ def _is_flapping(address: str, view: LoadBalancerView) -> bool:
     )
 
 
-def _describe_down_names(down: list[str]) -> str:
-    """State which load balancers have no healthy endpoint."""
-    shown, more = down[:_NAMES_SHOWN_MAX], len(down) - _NAMES_SHOWN_MAX
-    if more > 0:
-        return f"{', '.join(shown)} and {explanations.plural(more, 'other name')} are down"
-    return f"{' and '.join(shown)} {explanations.is_or_are(shown)} down"
+def _shown_names(names: Collection[str]) -> list[str]:
+    """Return the names that an alert lists, sorted so that its text is stable."""
+    return nsmallest(_NAMES_SHOWN_MAX, names)
+
+
+def _list_names(names: Collection[str]) -> str:
+    """List the first few load balancers and count the rest, e.g. ``a, b, c and 2 other names``."""
+    shown = _shown_names(names)
+    if more := len(names) - len(shown):
+        shown.append(explanations.plural(more, "other name"))
+    return _join(shown)
 
 
 def _subject_candidates(name: str, address: str) -> Iterator[str]:
@@ -412,27 +420,35 @@ def _dns_status(
 def _describe_dns_status(outage: _Outage, waiting: _HeldWithdrawals, limit: str) -> str:
     """Return the rest of an outage's sentence, e.g. `` and were withdrawn from DNS``.
 
-    It counts endpoints or, if a single address failed, the names that have this address.
+    It counts endpoints or, if a single address failed, lists the names that have this address.
     """
-    is_one = outage.is_of_one_address
+    if outage.is_of_one_address:
+        names = _names_by_status(outage, waiting)
+        if len(outage.names) == 1:
+            return _describe_common_status(next(iter(names)), limit, is_one=True)
+        *first, last = (_describe_status_in_names(s, _list_names(names[s]), limit) for s in names)
+        # The comma separates the last clause from the "and" in a list of names.
+        return "; it " + ", ".join([*first, f"and {last}" if first else last])
     counts, held, rejected = Counter(outage.fates), waiting.endpoints, waiting.rejected_endpoints
-    if is_one:
-        counts, held = Counter(one[0].fate for one in outage.names.values()), len(waiting.names)
-        rejected = len(waiting.rejected_names)
     counts["published"] -= held + rejected
     counts["held"], counts["rejected"] = held, rejected
-    order = ("withdrawn", "held", "rejected", *_WHY_PUBLISHED, "absent", "unknown")
-    found = [(status, counts[status]) for status in order if counts[status] > 0]
-    if len(found) == 1 and not (is_one and len(outage.names) > 1):
-        return _describe_common_status(found[0][0], limit, is_one=is_one)
-    if is_one:
-        names = [
-            (status, explanations.plural(number, "other name" if place else "name"))
-            for place, (status, number) in enumerate(found)
-        ]
-        clauses = [_describe_status_in_names(*one, limit) for one in names]
-        return "; it " + _join(clauses)
+    found = [(status, counts[status]) for status in _STATUS_ORDER if counts[status] > 0]
+    if len(found) == 1:
+        return _describe_common_status(found[0][0], limit, is_one=False)
     return "; " + _join([_describe_status_of_some(*one, limit) for one in found])
+
+
+def _names_by_status(outage: _Outage, waiting: _HeldWithdrawals) -> dict[str, list[str]]:
+    """Group the load balancers of a single failed address by its DNS status, in `_STATUS_ORDER`."""
+    groups: dict[str, list[str]] = {status: [] for status in _STATUS_ORDER}
+    for name, losses in outage.names.items():
+        if name in waiting.names:
+            groups["held"].append(name)
+        elif name in waiting.rejected_names:
+            groups["rejected"].append(name)
+        else:
+            groups[losses[0].fate].append(name)
+    return {status: names for status, names in groups.items() if names}
 
 
 def _describe_common_status(status: str, limit: str, *, is_one: bool) -> str:
@@ -461,7 +477,7 @@ def _describe_status_of_some(status: str, endpoints: int, limit: str) -> str:
 
 
 def _describe_status_in_names(status: str, names: str, limit: str) -> str:
-    """Describe the DNS status of one address in ``names``, such as "2 names", to follow "it"."""
+    """Describe the DNS status of one address in the listed ``names``, to follow "it"."""
     return {
         "withdrawn": f"was withdrawn from {names}",
         "held": f"needs approval to be withdrawn from {names}{limit}",

@@ -390,7 +390,9 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
         return []
     where = f" at {provider}" if provider else ""
     text = f"zone {zone.name}{where}: {trouble.error}"
-    if not where and trouble.error.startswith(f"{zone.name} "):
+    if zone.refused_names:  # The error starts with these names.
+        text = f"in zone {zone.name}{where}, dnslb cannot update {trouble.error}"
+    elif not where and trouble.error.startswith(f"{zone.name} "):
         text = f"zone {trouble.error}"
     if zone.came_from:
         name, before = min(zone.came_from.items())
@@ -398,13 +400,26 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
             f"{name} has moved from zone {before} to zone {zone.name}, so its old records are "
             f"no longer served, and dnslb cannot update the new zone: {trouble.error}"
         )
-    severity, step = _severity([trouble], now), _retry_step(trouble.failures)
-    return [StatusAlert.new(severity, "zone-error", zone.name, text, step, _facts_of(trouble))]
+    step, facts = _retry_step(trouble, shows_count=True), _facts_of(trouble)
+    if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
+        # The readiness check words the same refusal differently. Its wording links the two alerts.
+        facts = facts._replace(provider_error=blocker.cause)
+    return [StatusAlert.new(_severity([trouble], now), "zone-error", zone.name, text, step, facts)]
 
 
-def _retry_step(failures: int = 0) -> str:
+def _retry_step(trouble: FailureStreak, *, shows_count: bool = False) -> str:
     """Return the next step for a provider failure, whose own text gives the cause and the fix."""
-    count = f" (failed {failures} times)" if failures > 1 else ""
+    count = f" (failed {trouble.failures} times)" if shows_count and trouble.failures > 1 else ""
+    if trouble.is_refusal:
+        return (
+            "make the fix that the error describes, then run dnslbctl sync; retrying alone does "
+            f"not help{count}"
+        )
+    if trouble.silent_server:
+        return (
+            f"restore access to the DNS server at {trouble.silent_server}; dnslb keeps "
+            f"retrying{count}, and dnslbctl sync retries at once"
+        )
     return (
         f"dnslb keeps retrying{count}; once the cause is fixed, run dnslbctl sync to retry at once"
     )
@@ -434,7 +449,7 @@ def provider_failure_alerts(
                     ZONE_ERRORS,
                     provider_alert_subject(provider),
                     text,
-                    _retry_step(),
+                    _retry_step(oldest),
                     facts,
                 )
             )
@@ -503,8 +518,8 @@ def zone_lookup_alerts(
             f"cannot update {explanations.join_limited(names, 3)}, because the zone "
             f"lookup{where} failed: {error}"
         )
-        facts = _facts_of(troubles[names[0]])
-        rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, _retry_step(), facts))
+        step, facts = _retry_step(troubles[names[0]]), _facts_of(troubles[names[0]])
+        rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, step, facts))
     return rows
 
 
@@ -525,14 +540,20 @@ def released_name_alerts(
         # Another instance with the same owner id may manage this name, because the ownership marker
         # lists its names too. The advice therefore warns against deleting records that are still in
         # use.
-        text = f"{name} is no longer configured; its records stay in DNS without failover"
+        text = (
+            f"{name} is not in the configuration, but dnslb still owns its records; they stay in "
+            "DNS without failover"
+        )
         step = (
-            f"to keep the records and stop managing them, run dnslbctl release {name}; to "
+            f"to give up ownership and keep the records, run dnslbctl release {name}; to "
             "remove them too, add --delete (only if no other dnslb manages them)"
         )
         if zones.published(name) == ():
-            text = f"{name} is no longer configured, and has no addresses in DNS"
-            step = f"to stop managing it, run dnslbctl release {name}"
+            text = (
+                f"{name} is not in the configuration, but dnslb still owns the name; it has no "
+                "addresses in DNS"
+            )
+            step = f"to give up ownership and clear this alert, run dnslbctl release {name}"
         if (order := operator.deletions.get(name)) is not None:
             text = (
                 f"{order.by} requested deletion of the records of {name}, but they have not "

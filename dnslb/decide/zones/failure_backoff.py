@@ -265,6 +265,13 @@ class RefusalQuarantine:
         return tuple(sorted({unit.name for unit in self._refused}))
 
     @property
+    def explaining_blocker(self) -> Blocker | None:
+        """The first refused RRset's blocker if the readiness check found one for each, or None."""
+        if not self._refused or not self._refused.keys() <= self._blockers.keys():
+            return None
+        return self._blockers[min(self._refused)]
+
+    @property
     def oldest_failure(self) -> FailureStreak | None:
         """The refusal that has lasted longest, or None if no RRset is refused.
 

@@ -394,6 +394,11 @@ class ZoneState:
         return self._zone_wide_failure or self.quarantine.oldest_failure
 
     @property
+    def refused_names(self) -> tuple[str, ...]:
+        """The names that the provider refuses; empty while the whole zone is failing."""
+        return () if self._zone_wide_failure else self.quarantine.names
+
+    @property
     def _zone_wide_failure(self) -> FailureStreak | None:
         """The current failure that affects all names in the zone, or None."""
         return self.fence_trouble or self.read_trouble or self.write_trouble
@@ -462,7 +467,7 @@ class ZoneState:
             failures=trouble.failures if trouble else 0,
             error=trouble.error if trouble else None,
             failed_wall=trouble.last_wall if trouble else None,
-            refused=() if self._zone_wide_failure else self.quarantine.names,
+            refused=self.refused_names,
             blocked=self.blocked,
             lagging=self.lagging,
             unasked=self.unasked,
