@@ -131,18 +131,18 @@ class AlertLog:
         elif self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
             self._changes.forget(key)
             text = (
-                "alert closed: this instance is no longer the leader, so it stops tracking "
-                f"{quoted}"
+                "alert closed: this instance is no longer the leader; the next leader will "
+                f"recheck {quoted}"
             )
         elif self._is_former_leaders(*key):
             self._changes.forget(key)
-            text = f"alert closed: the leader that reported {quoted} is no longer the leader"
+            text = f"alert closed: leadership changed; the next leader will recheck {quoted}"
         elif (why := why_unresolved(alert, status)) is not None:
             text = f"alert closed: {why}"
         else:
-            text = f"alert resolved: {quoted} no longer applies"
+            text = f"alert resolved: was {quoted}"
             if lb and lb not in status.loadbalancers:
-                text += f", because {lb} was removed from the configuration"
+                text += f"; {lb} was removed from the configuration"
             if alert.kind == "not-published" and alert.subject != MORE:
                 fields |= _event_fields(alert, about) | {"event": "caught-up"}
         log.info("%s", text, extra={"fields": fields})

@@ -80,7 +80,7 @@ def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     assert fired["fields"] == {**identity, "state": "firing", "next": "fix it"}
     assert bench.show(one, after_s=86400) == []
     (resolved,) = bench.show()
-    assert brief([resolved]) == ['info alert resolved: "it failed" no longer applies']
+    assert brief([resolved]) == ['info alert resolved: was "it failed"']
     assert resolved["fields"] == {**identity, "state": "resolved"}
 
 
@@ -97,7 +97,7 @@ def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
 def test_resolved_line_quotes_the_first_clause_of_the_alert(text: str, quoted: str) -> None:
     bench = Bench()
     bench.show(alert("warning", "paused", text=text))
-    assert brief(bench.show()) == [f'info alert resolved: "{quoted}" no longer applies']
+    assert brief(bench.show()) == [f'info alert resolved: was "{quoted}"']
 
 
 def test_resolved_line_reports_that_the_name_was_removed() -> None:
@@ -105,7 +105,7 @@ def test_resolved_line_reports_that_the_name_was_removed() -> None:
     bench.show(alert("critical", "all-down"))
     bench.log.observe(replace(bench.status, loadbalancers={}, attention=()))
     (ended,) = bench.lines()
-    assert ended["msg"].endswith(f", because {WWW} was removed from the configuration")
+    assert ended["msg"].endswith(f"; {WWW} was removed from the configuration")
 
 
 def test_held_change_with_a_new_id_is_logged_as_replaced() -> None:
@@ -157,7 +157,7 @@ def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None
     for _ in range(4):
         assert brief(bench.show(zone, after_s=5)) == ["error alert firing: it failed"]
         assert brief(bench.show()) == [
-            'info alert closed: the leader that reported "it failed" is no longer the leader'
+            'info alert closed: leadership changed; the next leader will recheck "it failed"'
         ]
     bench.show(alert("critical", "raft-no-leader"))
     assert bench.show()[0]["msg"].startswith("alert resolved: ")
@@ -211,9 +211,7 @@ def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
     assert [line["level"] for line in bench.show(one._replace(severity="critical"))] == ["error"]
     other = alert("info", "paused")
     assert bench.show(other) == []
-    assert 'info alert resolved: "it failed" no longer applies' in brief(
-        bench.show(other, after_s=STABLE_S)
-    )
+    assert 'info alert resolved: was "it failed"' in brief(bench.show(other, after_s=STABLE_S))
 
 
 def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> None:

@@ -193,7 +193,8 @@ async def test_a_webhook_gets_a_signed_message() -> None:
     ("answer", "sentence"),
     [
         ((404, "no_service"), 'returned HTTP 404 (body "no_service")'),
-        ((302, ""), "returned HTTP 302"),
+        ((302, ""), "returned HTTP 302 Found"),
+        ((501, "<!DOCTYPE HTML>\n<html>"), "returned HTTP 501 Not Implemented"),
     ],
 )
 async def test_rejected_delivery_reports_reason_without_secrets(
@@ -341,8 +342,7 @@ async def test_a_command_gets_the_message_and_no_secrets(
     assert await deliver(config, RESOLVED, 1762.0) is None
     message = json.loads((tmp_path / "message").read_text())
     assert message["text"] == (
-        'resolved after 12m42s: "www is down: a & b" no longer applies '
-        "(the alert began at 1970-01-01T00:16:40Z)"
+        'resolved after 12m42s: was "www is down: a & b" (the alert began at 1970-01-01T00:16:40Z)'
     )
     variables = (tmp_path / "env").read_text()
     assert "DNSLB_STATE=resolved\n" in variables
@@ -357,7 +357,7 @@ async def test_a_command_gets_the_message_and_no_secrets(
             ("sh", "-c", "echo no route >&2; exit 3"),
             'the command sh exited with 3 (output "no route")',
         ),
-        (("/nowhere/x",), "the command /nowhere/x cannot be started ([Errno 2] No such file or"),
+        (("/nowhere/x",), "the command /nowhere/x cannot be started (no such file or directory)"),
     ],
 )
 async def test_failed_notify_command_is_reported(command: tuple[str, ...], sentence: str) -> None:

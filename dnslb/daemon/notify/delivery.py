@@ -75,11 +75,8 @@ class WebhookClient:
             return DeliveryFailure(self._sentence(failure))
         if 200 <= answer.status <= 299:
             return None
-        said = answer.body[:_RESPONSE_SHOWN_MAX].decode(errors="replace")
-        said = "".join(c if c.isprintable() else " " for c in said)
         retry_after_s = _retry_after_s(answer.headers.get("retry-after", ""), wall)
-        body = f' (body "{said.strip()}")' if said.strip() else ""
-        return DeliveryFailure(f"returned HTTP {answer.status}{body}", retry_after_s)
+        return DeliveryFailure(f"returned {_describe_response(answer)}", retry_after_s)
 
     async def _answer(
         self, method: str, headers: Mapping[str, str], content: bytes
@@ -102,6 +99,18 @@ class WebhookClient:
         proxy = proxy_for(self._url)
         way = f" through proxy {proxy.rpartition('@')[2]}" if proxy else ""
         return f"cannot be reached{way} ({failure})"
+
+
+def _describe_response(answer: ClientResponse) -> str:
+    """Return the HTTP status with the start of the body or, failing that, the status's name.
+
+    An HTML or XML body is omitted, because its start is only markup.
+    """
+    body = answer.body[:_RESPONSE_SHOWN_MAX].decode(errors="replace")
+    body = "".join(c if c.isprintable() else " " for c in body).strip()
+    if body and not body.startswith("<"):
+        return f'HTTP {answer.status} (body "{body}")'
+    return f"HTTP {answer.status} {httpx.codes.get_reason_phrase(answer.status)}".rstrip()
 
 
 def _retry_after_s(text: str, wall: float) -> float:
@@ -200,7 +209,7 @@ def _to_text(message: Notification, wall: float) -> str:
     if message.state == "resolved":
         lasted_s = max(0, round(wall - incident.since_wall))
         return (
-            f'resolved after {format_duration(lasted_s)}: "{incident.summary}" no longer applies '
+            f'resolved after {format_duration(lasted_s)}: was "{incident.summary}" '
             f"(the alert began at {format_time(incident.since_wall)})"
         )
     lines = []
@@ -223,7 +232,8 @@ async def _run(
             command, COMMAND_S_MAX, environment=environment, stdin=body
         )
     except (OSError, ValueError) as error:
-        return DeliveryFailure(f"cannot be started ({error})")
+        why = (isinstance(error, OSError) and error.strerror) or str(error)
+        return DeliveryFailure(f"cannot be started ({why[:1].lower()}{why[1:]})")
     if code == 0:
         return None
     how = f"exited with {code}"
