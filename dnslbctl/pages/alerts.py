@@ -103,14 +103,14 @@ def _title(row: messages.Attention) -> str:
     if row["kind"] == OUTAGE:
         return "endpoint failure" if row["severity"] == "info" else OUTAGE
     # A failback is approved by its name or site, which is not a change id.
-    is_id = row["kind"] != "held-return" and row["subject"] in row["about"].get("held", ())
+    is_id = row["kind"] != "held-return" and row["subject"] in row.get("about", {}).get("held", ())
     return f"change {row['subject']}" if is_id else display_subject(row)
 
 
 def display_subject(row: messages.Attention) -> str:
     """Return an alert's subject for display, where the stored identifier would read badly."""
     if row["kind"] == "server-silent":
-        return row["about"].get("server", row["subject"])
+        return row.get("about", {}).get("server", row["subject"])
     return row["subject"].removeprefix("-") if row["kind"] == "config-restart" else row["subject"]
 
 
@@ -148,6 +148,6 @@ def _kind(row: messages.Attention, subject: str) -> str:
     if kind in (subject, OUTAGE):
         return ""
     title = _KIND_TITLES.get(kind, kind)
-    if kind == "server-silent" and "server" not in row["about"]:
+    if kind == "server-silent" and "server" not in row.get("about", {}):
         title = "unreachable"  # The subject is already "the DNS server".
     return f"  {title}" if kind in title.split() else f"  {title} ({kind})"

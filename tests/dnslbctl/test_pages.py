@@ -27,7 +27,7 @@ from dnslbctl.pages.members import members_page
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.status import check_page, format_published_count, status_page
 from dnslbctl.pages.why import why_page
-from tests.dnslbctl.scenes import TROUBLE
+from tests.dnslbctl.scenes import SCENES, TROUBLE
 from tests.doubles.operations import (
     ALONE,
     ANSWERED,
@@ -345,3 +345,15 @@ def test_withdrawal_blocked_by_a_zone_error_is_not_shown_as_none_pending() -> No
     assert "none pending" in "\n".join(status_page(shown, WIDE))
     shown["zones"][0]["error"] = "connection refused"
     assert "blocked for www.example.org by a zone error" in "\n".join(status_page(shown, WIDE))
+
+
+@pytest.mark.parametrize("scene", SCENES)
+def test_status_of_an_older_daemon_is_shown_without_the_optional_keys(scene: str) -> None:
+    shown = status(SCENES[scene].status)
+    for key in ("dns", "dead_in_dns", "asked_zones", "overrides", "overrides_total"):
+        del shown[key]
+    for alert in shown["attention"]:
+        del alert["about"], alert["part_of"]
+    page = status_page(shown, WIDE)
+    assert page[0].startswith("dnslb here  [")
+    assert check_page(shown, WIDE)
