@@ -5,6 +5,7 @@ Nothing here affects DNS.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence, Sized
 from datetime import UTC, datetime
 from sys import intern
@@ -175,6 +176,9 @@ def prefix_with_overrides(
     )
 
 
+NOT_CHECKED = "not checked yet"
+
+
 def with_current_health(reason: str, planned: int, current: int, total: int) -> str:
     """Mark the count of healthy addresses in a change's reason as outdated, if it is.
 
@@ -184,6 +188,7 @@ def with_current_health(reason: str, planned: int, current: int, total: int) -> 
     if planned == current:
         return reason
     count = f" {planned} of {total} addresses healthy"
+    reason = re.sub(rf", \d+ {NOT_CHECKED}", "", reason)  # This count may be outdated too.
     return reason.replace(count, f"{count} when planned (now {current})", 1)
 
 

@@ -90,10 +90,9 @@ def held_for_ownership(zone: str, d: RRsetDifference, kind: HeldChangeKind) -> H
     """Build the held change for an unmanaged or externally changed RRset."""
     shown = [*(f"- {v}" for v in d.before), *(f"+ {v}" for v in d.wanted), f"ttl {d.ttl}"]
     before, wanted = explanations.join_limited(d.before), explanations.join_limited(d.wanted)
-    if d.existing is not None and d.before == d.wanted:
-        # The addresses already match, so describe the difference in TTL instead.
-        before, wanted = f"TTL {d.existing.ttl}", f"TTL {d.ttl}"
     would = f"approval would set it to {wanted}"
+    if d.existing is not None and d.before == d.wanted:
+        would = f"approval would change only its TTL, from {d.existing.ttl} to {d.ttl} s"
     if not d.wanted:
         family = "IPv6" if d.key.rtype == "AAAA" else "IPv4"
         would = f"approval would delete it, because dnslb has no {family} address to publish"

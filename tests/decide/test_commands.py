@@ -39,8 +39,7 @@ def test_refused_drain_lists_the_load_balancers_where_it_would_succeed() -> None
     world.wait(5)
     refused = world.command("drain", B).sentence
     assert refused.endswith(
-        "; it can be drained safely from some load balancers: use --lb with one of "
-        "api.example.org, www.example.org"
+        ". The drain is safe for api.example.org, www.example.org; pick one with --lb"
     )
     assert world.command("drain", B, lb=names[0]).ok
     assert world.dns(names[0]) == (A,)

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from itertools import product
 
-from dnslb.decide.desired import AddressCandidate, DesiredAddresses, choose_addresses
+from dnslb.decide.desired import (
+    AddressCandidate,
+    AddressHistory,
+    DesiredAddresses,
+    choose_addresses,
+)
 from dnslb.model.loadbalancer import Policy
 
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -109,3 +114,18 @@ def test_min_published_percentage_ignores_drained_and_standby_addresses() -> Non
     spare = candidate("192.0.2.4", "living", "out", priority=1)
     assert wanted(living, dead, drained, spare, min_published=0.5).addresses == (A,)
     assert wanted(living, dead, drained, spare, min_published=0.6).addresses == (A, B)
+
+
+def test_unchecked_address_is_counted_separately() -> None:
+    unchecked = candidate(B, "unknown", "out")._replace(is_unchecked=True)
+    decided = wanted(candidate(A, "living"), unchecked)
+    assert decided.sentence == "1 of 2 addresses healthy, 1 not checked yet"
+
+
+def test_restored_address_is_not_described_as_kept() -> None:
+    down = [candidate(A, "dead"), candidate(B, "dead")]
+    decided = choose_addresses(Policy(), down, [A, B], AddressHistory(lost={A: 5.0}))
+    assert decided.sentence == (
+        f"0 of 2 addresses healthy, so {A}, {B} are published as a last resort "
+        "(when-all-down = keep also restores recent withdrawals)"
+    )

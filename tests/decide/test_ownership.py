@@ -366,8 +366,8 @@ def test_unmanaged_record_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
     world.wait(5)
     (row,) = [row for row in world.status.attention if row.kind == "held-first-contact"]
     assert row.sentence == (
-        f"{WWW} A (TTL 300) is an existing record that dnslb does not manage yet; "
-        "approval would set it to TTL 60"
+        f"{WWW} A ({A}, {B}) is an existing record that dnslb does not manage yet; "
+        "approval would change only its TTL, from 300 to 60 s"
     )
 
 

@@ -348,16 +348,11 @@ def _check_drains(found: list[Target], insist: bool, live: CommandContext) -> No
         return
     why = refusals[0]
     if len(possible) == 1:
-        why += (
-            "; it can be drained safely from one load balancer only: use --lb "
-            f"{live.settings.unambiguous_name(possible[0])}"
-        )
+        name = live.settings.unambiguous_name(possible[0])
+        why += f". To drain only from {name}, add --lb {name}"
     elif possible:
         names = [*map(live.settings.unambiguous_name, possible[:3]), *possible[3:]]
-        why += (
-            "; it can be drained safely from some load balancers: use --lb with one of "
-            f"{explanations.join_limited(names, 3)}"
-        )
+        why += f". The drain is safe for {explanations.join_limited(names, 3)}; pick one with --lb"
     raise CommandRefused(why)
 
 
