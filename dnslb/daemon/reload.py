@@ -21,6 +21,7 @@ from dnslb.daemon.instance import Instance
 from dnslb.daemon.logs import set_up_logging
 from dnslb.decide import explanations
 from dnslb.errors import DnslbError
+from dnslb.model.cluster import ClusterView
 from dnslb.model.operator_commands import CommandReply
 from dnslb.model.status import Status
 from dnslb.net.sdnotify import SystemdNotifier
@@ -223,11 +224,22 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     instance.counters.reloads += 1
     lbs, later = len(config.loadbalancers), len(waiting)
     message = f"the configuration was reloaded: {explanations.plural(lbs, 'load balancer')}"
+    if leader := leader_with_other_config(instance.cluster_view(), config.digest):
+        message += f"; it takes effect when the leader ({leader}) reloads the same configuration"
     if later:
         message += f"; a restart is required to apply {explanations.plural(later, 'setting')}"
     instance.note("config-reloaded", message)
     warnings = (f"warning: {warning}" for warning in config.warnings)
     return CommandReply(True, (message, *waiting.values(), *warnings))
+
+
+def leader_with_other_config(cluster: ClusterView, digest: str) -> str | None:
+    """Return the leader's id if it is another member whose configuration is known to differ."""
+    for member in cluster.members:
+        is_leader = cluster.leader is not None and member.id == cluster.leader[0]
+        if is_leader and not member.is_self and member.config_digest not in ("", digest):
+            return member.id
+    return None
 
 
 def _refuse(instance: Instance, problems: ConfigProblems) -> None:

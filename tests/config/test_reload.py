@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.config import FLAGS
-from dnslb.daemon.reload import differences_needing_restart
+from dnslb.daemon.reload import differences_needing_restart, leader_with_other_config
+from dnslb.model.cluster import ClusterView, MemberView
 from tests.config.loading import MINIMAL, Loader
 
 
@@ -79,3 +80,11 @@ def test_different_file_path_alone_needs_no_restart(loader: Loader, tmp_path: Pa
     (tmp_path / "other.toml").write_text("")
     other = loader.load(argv=[*MINIMAL, f"-cfg={tmp_path}/other.toml"])
     assert differences_needing_restart(loader.load(""), other) == {}
+
+
+@pytest.mark.parametrize(("digest", "awaited"), [("old", "a"), ("new", None), ("", None)])
+def test_follower_waits_only_for_a_leader_known_to_differ(digest: str, awaited: str | None) -> None:
+    leader = MemberView("a", "", "voter", "leader", False, "", digest)
+    follower = MemberView("b", "", "voter", "follower", True, "", "new")
+    cluster = ClusterView("follower", 1, ("a", ""), (leader, follower))
+    assert leader_with_other_config(cluster, "new") == awaited

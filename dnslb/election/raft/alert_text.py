@@ -220,7 +220,7 @@ def _describe_disconnections(pairs: Collection[frozenset[str]]) -> list[str]:
     while left:
         [(one, _)] = Counter(sorted(name for pair in left for name in pair)).most_common(1)
         others = sorted(name for pair in left if one in pair for name in pair - {one})
-        texts.append(f"{one} is not connected to {' or '.join(others)}")
+        texts.append(f"{one} is unreachable from {join_names(others)}")
         left = [pair for pair in left if one not in pair]
     return texts
 

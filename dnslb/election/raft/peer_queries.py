@@ -139,6 +139,13 @@ class PeerPoller:
         return _encode(await trio.to_thread.run_sync(self.parts))
 
 
+def _item_name(subject: str, item: str) -> str:
+    """Return the operator's name for an item of `digests.digest_parts`."""
+    if item != "options":
+        return f"{item} in {subject}"
+    return "[guard]" if subject == "guard" else subject
+
+
 def _describe_differences(theirs: Parts, ours: Parts, peer: str, me: str) -> str:
     """Describe configuration differences, such as "only m3 has 192.0.2.77 in www.example.org"."""
     found = []
@@ -151,8 +158,9 @@ def _describe_differences(theirs: Parts, ours: Parts, peer: str, me: str) -> str
             if item not in here or item not in there:
                 found.append(f"only {peer if item in there else me} has {item} in {subject}")
             elif there[item] != here[item]:
-                found.append(f"{item} of {subject} differs")
+                found.append(f"the settings of {_item_name(subject, item)} differ")
     if not found:
         return "only the order of their entries differs"
     more = len(found) - SHOWN_MAX
-    return "; ".join([*found[:SHOWN_MAX], *([f"and {more} more differences"] if more > 0 else [])])
+    rest = "there is 1 more difference" if more == 1 else f"there are {more} more differences"
+    return "; ".join([*found[:SHOWN_MAX], *([rest] if more > 0 else [])])

@@ -745,11 +745,9 @@ class ClusterStatus:
 
     def _config_difference_alert(self, peer: str, digest: str) -> AlertText:
         me = self._me.id
-        sentence = (
-            f"{peer} and {me} have different load balancers, agents, anchors or guard settings"
-        )
+        sentence = f"{peer} and {me} have different configurations"
         if known := self.inquiries.difference(peer, digest, self.digest):
-            sentence = f"{peer} and {me} have different configurations: {known}"
+            sentence += f": {known}"
         return AlertText(
             "warning",
             sentence,

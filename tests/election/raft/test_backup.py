@@ -46,6 +46,6 @@ async def test_empty_state_is_refused(autojump_clock: MockClock, tmp_path: Path)
             await backup(a)
         await pause(a, "old")
         with pytest.raises(
-            CommandRefused, match=r"is waiting to be added.*take the snapshot on another member"
+            CommandRefused, match=r"not part of a cluster yet.*take the snapshot on another member"
         ):
             await backup(await cluster.open("b"))

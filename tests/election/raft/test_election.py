@@ -98,7 +98,7 @@ async def test_node_waiting_to_be_added_starts_no_election(
         view = b.member.view()
         assert (view.role, view.term, view.leader, view.cluster_id) == ("waiting", 0, None, None)
         assert "is waiting to be added" in b.rows["raft-waiting", "b"]
-        with pytest.raises(CommandRefused, match="is waiting to be added"):
+        with pytest.raises(CommandRefused, match="is not part of a cluster yet"):
             await b.raft("leader")
 
 

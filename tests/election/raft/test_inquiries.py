@@ -46,11 +46,11 @@ async def refuse(peer: str, path: str) -> bytes:
     ("old", "new", "told"),
     [
         (', "http://192.0.2.2:80"', "", "only a has 192.0.2.2 in www.example.org"),
-        ('"tcp://192.0.2.1:443"', '"tcp://192.0.2.1:444"', "192.0.2.1 of api.example.org differs"),
-        ('[lb."api', 'ttl = 30\n[lb."api', "options of www.example.org differs"),
+        ('"tcp://192.0.2.1:443"', '"tcp://192.0.2.1:444"', "192.0.2.1 in api.example.org differ"),
+        ('[lb."api', 'ttl = 30\n[lb."api', "the settings of www.example.org differ"),
         ('"a2"]', '"a2", "a3"]', "only b has a3 in agents"),
         ("agents =", 'anchors = ["tcp://192.0.2.9:53"]\nagents =', "only b has tcp://192.0.2.9:53"),
-        ('[lb."api', '[guard]\nwindow = "9s"\n[lb."api', "options of guard differs"),
+        ('[lb."api', '[guard]\nwindow = "9s"\n[lb."api', "the settings of [guard] differ"),
         ('"a1", "a2"', '"a2", "a1"', "only the order"),
         ('[lb."api.example.org"]', '[lb."new.example.org"]', "only b has new.example.org"),
     ],
@@ -67,7 +67,7 @@ async def test_many_differences_are_counted(tmp_path: Path) -> None:
     names = "".join(
         f'[lb."n{i}.example.org"]\nendpoints = ["tcp://192.0.2.1:1"]\n' for i in range(9)
     )
-    assert (await difference(tmp_path, OURS + names)).endswith("; and 6 more differences")
+    assert (await difference(tmp_path, OURS + names)).endswith("; there are 6 more differences")
 
 
 async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:

@@ -119,14 +119,14 @@ async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(
         assert row not in a.rows, "a restart takes as long"
         await trio.sleep(10.0)
         assert "If a fails, the cluster loses its quorum (2 of 3 voters)" in a.rows[row]
-        assert a.rows[row].startswith("failure tolerance 0: b is not connected to c. ")
+        assert a.rows[row].startswith("failure tolerance 0: b is unreachable from c. ")
         made.hidden.clear()
         await trio.sleep(5.0)
         assert row not in a.rows
         await made.shut(made.daemons["c"])
         await trio.sleep(15.0)
         assert a.rows[row].startswith(
-            "failure tolerance 0: c is not connected to a or b. If a or b fails"
+            "failure tolerance 0: c is unreachable from a and b. If a or b fails"
         )
 
 

@@ -182,7 +182,7 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         assert "config-differs" not in str(a.rows)
         b.member.announce_config_digest("d2")
         await trio.sleep(1.5)
-        assert "b and a have different load balancers" in a.rows["config-differs", "b"]
+        assert "b and a have different configurations" in a.rows["config-differs", "b"]
         views = {one.id: one for one in a.member.view().members}
         assert [views[name].config_digest for name in "abc"] == ["d1", "d2", "d1"]
         assert [views[name].lag for name in "abc"] == [0, 0, 0]
