@@ -44,6 +44,10 @@ def cli() -> None:
 
 _HELP = frozenset(("-h", "-help", "--help", "help"))
 _VERSION = ("-version", "--version", "version")
+_CONTROL_COMMANDS = frozenset(
+    ("status", "why", "endpoints", "changes", "events", "members", "console", "reload", "sync")
+) | {"drain", "force-up", "force-down", "clear", "pause", "resume", "approve", "drop", "release"}
+"""The dnslbctl commands that an operator is likely to give to ``dnslb`` by mistake."""
 _OUTPUT_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 
@@ -141,7 +145,9 @@ def _dispatch(argv: list[str]) -> int:
         hint = typo_hint(first, COMMAND_MODULES) or (
             "; see 'dnslb --help', or use dnslbctl to inspect or control a running daemon"
         )
-        if first.endswith(".toml"):
+        if first in _CONTROL_COMMANDS:
+            hint = f"; did you mean dnslbctl {first}?"
+        elif first.endswith(".toml"):
             hint = f"; to run the daemon with that file, use dnslb run --config {first}"
         shown = "" if "@" in first else f" {first[:80]!r}"  # A URL may contain a password.
         raise DnslbError(f"unknown command{shown}{hint}")

@@ -94,4 +94,4 @@ def _print_time_breakdown(outage: SimulatedOutage, written: DnsUpdateTime | None
         )
     else:
         measured = plural(written.measured, "change")
-        print(f"  DNS write  {written.span} (typical range, measured over the last {measured})")
+        print(f"  DNS write  {written.span} (from the last {measured}, including any retries)")

@@ -54,7 +54,7 @@ def parse_document(name: str, text: str) -> Document | Problem:
         if at is None:
             return Problem(name, f"invalid TOML: {sentence}")
         line = int(at[1]) if at[1] else text.count("\n") + 1
-        column = f" at column {at[2]}" if at[2] else ""
+        column = f" at column {at[2]}" if at[2] else " at the end of the file"
         written = text.split("\n")[line - 1]
         hint = lookalike_hint(written.partition("#")[0]) or _syntax_hint(
             written, int(at[2] or 0) - 1, sentence

@@ -47,6 +47,7 @@ def test_version_prints_name_and_version(argv: list[str], capsys: Captured) -> N
 @pytest.mark.parametrize(
     ("argv", "told"),
     [
+        (["status"], "unknown command 'status'; did you mean dnslbctl status?"),
         (["chek"], "unknown command 'chek'; did you mean check?"),
         (["\x1b[31m"], "unknown command '\\x1b[31m'"),
         (["-bogus"], "unknown flag '-bogus'"),

@@ -76,7 +76,7 @@ async def test_greeting_selects_the_check_on_any_port(
     async with endpoints.serving(lambda stream: stream.send_all(greeting)) as port:
         site = await surveyed(port)
     assert written(site) == (scheme, keys)
-    assert ("The interval is 10 s" in describe_findings(site)) == ("interval" in keys)
+    assert (" 10 s " in describe_findings(site)) == ("interval" in keys)
 
 
 @pytest.mark.parametrize(

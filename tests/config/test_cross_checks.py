@@ -40,7 +40,9 @@ def test_invalid_election_gives_one_error(loader: Loader) -> None:
 
 
 def test_unparsable_file_causes_no_missing_setting_errors(loader: Loader) -> None:
-    assert loader.problems("provider = ") == ["dnslb.toml:1: invalid TOML: invalid value"]
+    assert loader.problems("provider = ") == [
+        "dnslb.toml:1: invalid TOML: invalid value at the end of the file"
+    ]
 
 
 class TestAgents:
@@ -356,3 +358,8 @@ def test_relative_paths_give_one_warning_with_their_absolute_paths(
     monkeypatch.chdir(loader.directory)
     (loader.directory / "zones").mkdir()
     assert not [text for text in loader.load(tables).warnings if "relative paths" in text]
+
+
+def test_unquoted_table_header_is_corrected_as_a_header(loader: Loader) -> None:
+    [problem] = loader.problems('[lb.www.example.org]\nendpoints = ["tcp://192.0.2.1:1"]\n')
+    assert problem.endswith('must be quoted: write [lb."www.example.org"]')

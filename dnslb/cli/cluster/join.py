@@ -371,7 +371,7 @@ def _join_agent(file: HostFile, places: InstallTarget) -> None:
 
 def _print_installed_files(changed: list[Path], update: InstallPlan, etc: Path) -> None:
     if changed:
-        names = ", ".join(path.name for path in changed)
+        names = ", ".join(str(path.relative_to(etc)) for path in changed)
         print(f"Installed in {etc}: {names}.")
     else:
         print(f"All files in {etc} are already up to date.")

@@ -50,6 +50,8 @@ class ServiceCheck:
     """Sentences for the operator on which failures the check detects and which it misses."""
     is_usable: bool = True
     """False if dnslb has no way to check the service. ``coverage`` then says why."""
+    is_generic: bool = False
+    """Whether the check is a fallback for servers whose protocol was not detected."""
 
     @property
     def keys(self) -> dict[str, object]:
@@ -72,6 +74,12 @@ class ServiceCheck:
         """Return the note for the operator. ``why_port`` says how the port was chosen."""
         if not self.is_usable:
             return self.coverage
+        if self.is_generic:
+            chosen = f" This port was chosen{why_port.removeprefix(',')}." if why_port else ""
+            return (
+                f"the protocol on port {port} was not detected, so the port is checked every "
+                f"{QUIET_INTERVAL_S} s {self.method}.{chosen} {self.coverage}"
+            )
         parts = [f"port {port} is checked {self.method}{why_port}", self.coverage]
         if self.why_slow:
             parts.append(f"The interval is {QUIET_INTERVAL_S} s because {self.why_slow}")
@@ -247,11 +255,11 @@ REQUESTS = (
 """The requests in the order in which they are tried."""
 ANY_RESPONSE = ServiceCheck(
     "tcp",
-    "with a generic TCP request that accepts any response, because its protocol was not detected",
+    "with a generic request",
     MAY_BE_LOGGED,
     VERSION.text,
-    coverage="This detects only a stopped or hung server. For a web server, use http:// or "
-    "https:// endpoints instead",
+    coverage="Any response counts as healthy. For a web server, use http:// or https:// endpoints",
+    is_generic=True,
 )
 HTTP = ServiceCheck(
     "http",
