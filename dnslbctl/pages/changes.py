@@ -128,6 +128,9 @@ def _note(change: messages.Change, state: str, at: str, shown_max: int) -> str:
 
 
 def _failed_writes(change: messages.Change) -> str:
+    if change["state"] == "pending":
+        # The count omits retries that fail while rereading the zone, so it can stay at 1.
+        return "retrying after a failed write"
     return f"{count(change['attempts'], 'write attempt')} failed"
 
 
