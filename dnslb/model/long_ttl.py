@@ -24,8 +24,8 @@ def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Conf
         return ConfigWarning(LONG_TTL, sentence, f"to accept this, set ttl = {ttl} for this name")
     if not policy.keeps_ttl:
         return None
-    setting = f"ttl = {max(Policy().ttl, provider_ttl_min)}"
-    step = "put that setting in this name's table, or at the top of the file for all names"
-    return ConfigWarning(
-        LONG_TTL, f"{effect}; to lower it, set {setting} in the configuration file", step
+    step = (
+        f"to lower it, set ttl = {max(Policy().ttl, provider_ttl_min)} for this name, or at the "
+        "top of the configuration file for all names"
     )
+    return ConfigWarning(LONG_TTL, effect, step)

@@ -70,9 +70,7 @@ def test_long_ttl_is_reported_unless_it_is_configured(
     world.publish(WWW, A, B, ttl=ttl)
     world.start().vote_all("up")
     world.wait(5)
-    alerts = [
-        (one.severity, one.kind, "ttl = 60" in one.sentence) for one in world.status.attention
-    ]
+    alerts = [(one.severity, one.kind, "ttl = 60" in one.next) for one in world.status.attention]
     assert alerts == [("info", "long-ttl", True)] * is_reported
 
 

@@ -191,9 +191,8 @@ class ReadOnlyProviderCheck:
         rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes)
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
         if slow := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
-            self._report_finding(
-                ProviderFinding("info", name, slow.sentence.removeprefix(f"{name} "))
-            )
+            sentence = f"{slow.sentence.removeprefix(f'{name} ')}; {slow.mend}"
+            self._report_finding(ProviderFinding("info", name, sentence))
 
     def _report_clock_skew(self, skew_s: float) -> None:
         provider = self._config.provider_text
