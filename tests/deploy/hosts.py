@@ -123,6 +123,10 @@ class Host:
         options = [f"--bind-ro={ours}:{theirs}" for theirs, ours in shown.items()]
         if has_packages:
             (written := directory / f"{name}.usr").mkdir()
+            # The policy of a container image would keep packages from stopping their services.
+            (written / "sbin").mkdir()
+            (policy := written / "sbin/policy-rc.d").write_text("#!/bin/sh\nexit 0\n")
+            policy.chmod(0o755)
             options.append(f"--overlay=/usr:{written}:/usr")
             _write_packages(self.files)
         else:

@@ -18,7 +18,7 @@ import pytest
 
 from dnslb.election.raft.handshake import MAGIC, Hello, frame, greeting_frame
 from dnslbctl.client import Failed
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, looks
 from tests.system.raft_stage import Cluster
 
 MakeCluster = Callable[..., Cluster]
@@ -142,7 +142,10 @@ def besiege(cluster: Cluster, name: str) -> None:
     with ThreadPoolExecutor(len(ATTACKS) + 1) as pool:
         steersman = pool.submit(decide)
         try:
-            for seed in (1, 2):
+            # A busy machine needs more than two rounds for enough commands.
+            for seed, in_time in enumerate(looks(), 1):
+                if seed > 2 and (len(decided) > 10 or not in_time):
+                    break
                 attacks = [
                     pool.submit(attack, cluster[name].address, random.Random(seed))
                     for attack in ATTACKS.values()

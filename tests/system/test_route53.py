@@ -57,7 +57,7 @@ def test_canary_tests_the_condition_and_leaves_nothing_behind(
     code, shown = check_provider(aws, tmp_path, capsys, "--canary", CANARY)
     assert (code, shown["canary"]["condition"], shown["canary"]["left"]) == (0, "holds", None)
     sentences = [one["sentence"] for one in shown["findings"]]
-    assert sum(one.startswith("fencing works") for one in sentences) == 1
+    assert sum("also refused a stale write" in one for one in sentences) == 1
     assert not any(one.startswith("unfenced") for one in sentences)
     assert aws.rrsets() == before
 
