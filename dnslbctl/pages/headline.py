@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 ACTION_REQUIRED = "ACTION REQUIRED"
 _RELOAD_UNTESTED = "reload-untested"
+_REJECTED = "dropped"
 
 HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
 """The headline labels that other modules test for.
@@ -49,6 +50,9 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
         detail = f"Voters that have not responded since the last election: {', '.join(unseen)}."
         return Headline("DEGRADED", "warn", detail)
     kinds = {alert["kind"] for alert in status["attention"]}
+    if found.word == HEALTHY and _REJECTED in kinds:
+        detail = "A change was rejected, so DNS differs from the desired records."
+        return Headline("DEGRADED", "warn", detail)
     if found.word == HEALTHY and _RELOAD_UNTESTED in kinds:
         detail = "All names are healthy, but dnslb has not verified zone file reloads."
         return Headline("UNVERIFIED", "warn", detail)
