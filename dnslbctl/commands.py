@@ -124,7 +124,7 @@ def raft(session: CommandSession) -> int:
     except raft_usage.RaftUsageError as error:
         names = (word.partition("=")[0] for word in words[1:] if word.startswith("-"))
         if late := next((name for name in names if cli.find_option(name, cli.OPTIONS)), None):
-            sys.stderr.write(f"dnslbctl: {late} must come before {words[0]}\n")
+            sys.stderr.write(f"dnslbctl: {late} must come before {session.call.arguments[0]}\n")
         sys.stderr.write(f"{error}\n")
         return 2
     if command in raft_usage.NEEDS_CONFIRMATION and not is_sure:

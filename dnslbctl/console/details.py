@@ -84,7 +84,9 @@ def endpoint_details(rows: RowFormatter, key: Key | str, votes: Votes) -> list[L
 
 def change_details(rows: RowFormatter, key: str) -> list[Line]:
     change = rows.picture.newest_changes.get(key)
-    return [] if change is None else change_lines(change, *CHANGES[change["state"]], rows)
+    if change is None:
+        return []
+    return change_lines(change, rows.state_of(change), *CHANGES[change["state"]], rows)
 
 
 def cluster_summary(rows: RowFormatter) -> list[Line]:

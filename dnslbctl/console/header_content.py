@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from dnslb.api.codec import from_time, to_time
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.output import Span, display_width, format_expiry, sanitize, short_duration
-from dnslbctl.pages.alerts import root_cause_alerts
+from dnslbctl.pages.alerts import held_and_rejected_counts, root_cause_alerts
 from dnslbctl.pages.headline import DRY_RUN, headline, is_health_unknown
 from dnslbctl.pages.overview import client_impact_banner
 from dnslbctl.quorum import is_reachability_unknown, is_unreachable
@@ -135,14 +135,15 @@ def tab_counts(rows: RowFormatter) -> dict[str, tuple[str, Span]]:
     living, total = endpoints["living"], endpoints["total"]
     up = "unknown" if is_health_unknown(status) else f"{living:,}/{total:,}"
     lost = sum(map(is_unreachable, picture.members))
-    held = status["held_changes"]
+    held, rejected = held_and_rejected_counts(status)
     failed = sum(change["state"] == "failed" for change in picture.changes)
-    stuck = f"{held} held" if held else f"{failed} failed" if failed else ""
+    counts = ((held, "held", "held"), (failed, "failed", "bad"), (rejected, "rejected", "dim"))
+    stuck = next(((f"{n} {state}", tone) for n, state, tone in counts if n), ("", "bad"))
     return {
         "now": ("", (str(urgent) if urgent else "", worst)),
         "endpoints": (f"{total:,}", (up if living < total else "", "warn")),
         "members": (str(len(picture.members)), (f"{lost} down" if lost else "", "bad")),
-        "changes": (str(status["pending_changes"] or ""), (stuck, "held" if held else "bad")),
+        "changes": (str(status["pending_changes"] or ""), stuck),
         "events": ("", ("", "")),
     }
 

@@ -423,14 +423,17 @@ class PaneLayout(CommandActions):
 
     def _summary_lines(self) -> list[Line]:
         """Return the overview that a large terminal shows in a box of its own."""
-        picture, rows = self.picture, self.rows
+        picture = self.picture
         detail = sanitize(headline(picture.status, picture.members).detail)
         status: list[Line] = []
         # Show the headline's explanation only if no alerts are listed, because the alerts already
         # explain the status.
         if detail and not self._panes["now"].rows.keys:
             status = [[(f"{'status':12}", "dim"), (detail, "")]]
-        return [*status, *self._impact_lines(), *overview(picture, rows)]
+        return [*status, *self._impact_lines(), *self._overview_lines()]
+
+    def _overview_lines(self) -> list[Line]:
+        return overview(self.picture, self.rows, is_stale=self.disconnection is not None)
 
     def _impact_lines(self) -> list[Line]:
         is_stale = self.disconnection is not None
@@ -450,13 +453,7 @@ class PaneLayout(CommandActions):
             case "now":
                 about = details.alert_details(self.rows, key) if key else []
                 between: list[Line] = [[]] if about else []
-                picture, rows = self.picture, self.rows
-                return [
-                    *self._impact_lines(),
-                    *about,
-                    *between,
-                    *overview(picture, rows),
-                ]
+                return [*self._impact_lines(), *about, *between, *self._overview_lines()]
             case _ if key is None:
                 return []
             case "endpoints":

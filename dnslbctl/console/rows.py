@@ -13,7 +13,7 @@ from dnslb.api.codec import from_time
 from dnslbctl import display_terms as words, sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
 from dnslbctl.output import Span, Terminal, sanitize, short_duration, time_left
-from dnslbctl.pages.alerts import display_subject
+from dnslbctl.pages.alerts import display_subject, rejected_change_ids
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
 from dnslbctl.pages.events import event_message
@@ -198,6 +198,8 @@ class RowFormatter(RenderContext):
             if (goes and row.published) or (comes and not row.published):
                 if change["error"] or change["state"] == "failed":
                     return f"still {word}", "bad"
+                if self.state_of(change) == "rejected":
+                    return f"still {word}", "warn"
                 then = "held" if change["state"] == "held" else "out" if goes else "in"
                 return f"{word} {self.mark('to')} {then}", CHANGES[change["state"]][1]
         return word, "warn" if dns_differs_from_health(
@@ -235,13 +237,19 @@ class RowFormatter(RenderContext):
 
     # ----------------------------------------------------------------------------------- changes
 
+    def state_of(self, change: messages.Change) -> str:
+        """Return a change's state for display, which is "rejected" if an operator rejected it."""
+        is_held = change["state"] == "held"
+        rejected = is_held and change["id"] in rejected_change_ids(self.picture.status)
+        return "rejected" if rejected else change["state"]
+
     def change(self, key: str) -> Sequence[Span]:
         change = self.picture.newest_changes.get(key)
         if change is None:
             return ()
         mark, tone = CHANGES[change["state"]]
         return (
-            (f"{self.mark(mark)} {change['state']}", tone),
+            (f"{self.mark(mark)} {self.state_of(change)}", tone),
             (f"{sanitize(change['name'])} {change['type']}", ""),
             (sanitize(summarize_address_diff(change)), tone if tone != "ok" else ""),
             self.timing_cell(change),
@@ -251,7 +259,7 @@ class RowFormatter(RenderContext):
         """Return a change's timing cell: its remaining wait, its age, or how long it took to
         publish.
         """
-        match change["state"]:
+        match self.state_of(change):
             case "held":
                 return "needs approval", "held"
             case "pending" if change["not_before"]:

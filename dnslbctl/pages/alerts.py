@@ -53,7 +53,7 @@ _KIND_TITLES = {
     "raft-silent": "member unreachable",
     "raft-slow": "unstable leadership",
     "raft-waiting": "cluster setup incomplete",
-    "released": "no longer configured",
+    "released": "removed from the configuration",
     "resigned": "fenced out",
     "rival-writer": "conflicting writer",
     "serial-not-raised": "zone serial not incremented",
@@ -80,6 +80,15 @@ def root_cause_alerts(status: messages.Status) -> list[messages.Attention]:
 def rejected_change_ids(status: messages.Status) -> frozenset[str]:
     """Return the ids of the held changes that an operator has rejected."""
     return frozenset(row["subject"] for row in status["attention"] if row["kind"] == "dropped")
+
+
+def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
+    """Return how many changes await approval and how many were rejected.
+
+    The API counts both as held.
+    """
+    rejected = min(len(rejected_change_ids(status)), status["held_changes"])
+    return status["held_changes"] - rejected, rejected
 
 
 def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal) -> list[str]:
@@ -150,4 +159,7 @@ def _kind(row: messages.Attention, subject: str) -> str:
     title = _KIND_TITLES.get(kind, kind)
     if kind == "server-silent" and "server" not in row.get("about", {}):
         title = "unreachable"  # The subject is already "the DNS server".
+    if kind == "released":
+        # Without a label, the kind would suggest that `dnslbctl release` has already been run.
+        return f"  {title} (kind={kind})"
     return f"  {title}" if kind in title.split() else f"  {title} ({kind})"

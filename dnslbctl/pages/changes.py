@@ -223,10 +223,12 @@ def _took_s(change: messages.Change) -> float:
 # ---------------------------------------------------------------------------- for the console
 
 
-def change_lines(change: messages.Change, mark: str, tone: str, sight: RenderContext) -> list[Line]:
-    """Render one change for the console's details pane, with its state's `mark` and `tone`."""
+def change_lines(
+    change: messages.Change, state: str, mark: str, tone: str, sight: RenderContext
+) -> list[Line]:
+    """Render one change for the console's details pane, with its `state`, `mark` and `tone`."""
     lines: list[Line] = [
-        [(f"{sight.mark(mark)} {change['state']}  ", tone), *record_heading(change)],
+        [(f"{sight.mark(mark)} {state}  ", tone), *record_heading(change)],
         *difference_lines(change),
         [("why   ", "dim"), (sanitize(split_change_reason(change["reason"])[1]), "")],
     ]
@@ -234,7 +236,9 @@ def change_lines(change: messages.Change, mark: str, tone: str, sight: RenderCon
         lines.append(
             [("error ", "dim"), (sanitize(f"{_failed_writes(change)}: {change['error']}"), "bad")]
         )
-    match change["state"]:
+    match state:
+        case "rejected":
+            lines.append([("when  ", "dim"), ("only if you approve it with ", ""), ("x", "key")])
         case "held":
             decides: Line = [
                 ("after approval: ", "held"),

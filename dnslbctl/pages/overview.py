@@ -29,21 +29,24 @@ A normal failover is faster.
 """
 
 
-def overview(picture: ViewModel, sight: RenderContext) -> list[Line]:
-    """Render the overview, with one labelled line per topic."""
+def overview(picture: ViewModel, sight: RenderContext, *, is_stale: bool = False) -> list[Line]:
+    """Render the overview, with one labelled line per topic.
+
+    `is_stale` is true if the console has lost its connection to the daemon.
+    """
     nothing: Line = [("none known to this instance", "dim")]
     said: tuple[tuple[str, Line], ...] = (
         ("names", _names(picture)),
-        ("endpoints", _endpoints(picture)),
+        ("endpoints", _endpoints(picture, is_stale=is_stale)),
         ("flapping", _flapping(picture)),
         ("agents", _agents(picture.agents)),
         ("members", cluster_line(picture.members, picture.status)),
         ("last write", last_write(picture.changes, sight.since) or nothing),
-        ("withdrawal", _failover_times(picture, sight)),
+        ("time to withdraw", _failover_times(picture, sight)),
         ("last read", _last_zone_read(picture.status, sight)),
         ("overrides", _overrides(picture.orders, sight)),
     )
-    return [[(f"{title:12}", "dim"), *line] for title, line in said if line]
+    return [[(f"{title:10}  ", "dim"), *line] for title, line in said if line]
 
 
 def client_impact_banner(status: messages.Status, sight: RenderContext) -> str:
@@ -137,7 +140,7 @@ def _names(picture: ViewModel) -> Line:
     ]
 
 
-def _endpoints(picture: ViewModel) -> Line:
+def _endpoints(picture: ViewModel, *, is_stale: bool) -> Line:
     living, total = (picture.status["endpoints"][key] for key in ("living", "total"))
     counts = picture.counts()
     words = {"living": "up", "dead": "down", "unknown": "unknown", "drained": "drained"}
@@ -146,7 +149,7 @@ def _endpoints(picture: ViewModel) -> Line:
     return [
         (f"{total:,}" if living == total else f"{total:,} total", "bold"),
         (alive if total else "", "" if living + counts["drained"] == total else "warn"),
-        (f"; {addresses_in_dns(picture.status)}", ""),
+        (f"; {addresses_in_dns(picture.status, is_stale=is_stale)}", ""),
     ]
 
 

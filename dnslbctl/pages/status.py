@@ -30,7 +30,7 @@ from dnslbctl.output import (
     table,
     text_of,
 )
-from dnslbctl.pages.alerts import OUTAGE, alerts_page, root_cause_alerts
+from dnslbctl.pages.alerts import OUTAGE, alerts_page, held_and_rejected_counts, root_cause_alerts
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.headline import headline, is_health_unknown
 from dnslbctl.pages.members import quorum_summary
@@ -84,8 +84,7 @@ def status_page(
         rows.append(("last write", text_of(newest)))
     if times_s := failover_times_s(changes):
         summary = summarize_failover_times(times_s)
-        span = "from the first failed check until DNS changed, including any pauses"
-        rows.append(("withdrawal", f"{summary} {span}"))
+        rows.append(("time to withdraw", f"{summary} (first failed check to DNS update)"))
     if cached := still_cached(changes, from_time(at)):
         rows.append(("caches", (cached, "warn")))
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
@@ -141,7 +140,7 @@ def describe_failed_addresses(dead: messages.DeadInDns, age: str, *, brief: bool
     if more := dead["names"] - len(named):
         named.append(count(more, "more name"))
     names = " and ".join((", ".join(named[:-1]), named[-1]) if len(named) > 1 else named)
-    where = f"{'in DNS for' if dead['observed'] else 'in the records of'} {names}"
+    where = f"{'in DNS for' if dead['observed'] else 'still published for'} {names}"
     if dead["addresses"] == 1:
         address = record_value(dead["of"][0]["addresses"][0])
         return f"{address} has been down for {age} but is {where}"
@@ -161,8 +160,11 @@ def _site(site: messages.Site, status: messages.Status) -> Cell:
     return f"{site['name']}: {health}, {there}", "warn" if living < total else ""
 
 
-def addresses_in_dns(status: messages.Status) -> str:
-    """Describe how many addresses are in DNS, without reporting unread records as zero."""
+def addresses_in_dns(status: messages.Status, *, is_stale: bool = False) -> str:
+    """Describe how many addresses are in DNS, without reporting unread records as zero.
+
+    `is_stale` is true if the console has lost its connection to the daemon.
+    """
     unread, names = status["unread_names"], status["loadbalancers"]["total"]
     if status["provider"] is None:
         return "nothing is published (no provider)"
@@ -170,7 +172,7 @@ def addresses_in_dns(status: messages.Status) -> str:
         has_error = any(zone["error"] for zone in status["zones"])
         return "DNS records could not be read" if has_error else "DNS records not read yet"
     text = format_published_count(status)
-    if any(zone["error"] for zone in status["zones"]):
+    if is_stale or any(zone["error"] for zone in status["zones"]):
         text += " (last known state)"
     elif _in_dns_or_zone(status) != "in DNS":
         text += " (not confirmed by the name servers)"
@@ -246,6 +248,8 @@ def _status_head(
     lines = [first, *paragraph(detail, terminal), *_join_fields(parts, terminal)]
     if (dead := status.get("dead_in_dns")) and dead["since"] is not None:
         text = sanitize(describe_failed_addresses(dead, since(dead["since"], status["at"])))
+        if not dead["observed"] and any(zone["error"] for zone in status["zones"]):
+            text += " (last known state)"
         lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
     for pause in status["pauses"]:
         what = sanitize(pause["scope"]) or "all DNS updates"
@@ -294,26 +298,40 @@ def _agents(agents: Sequence[messages.Agent]) -> tuple[Cell]:
 
 
 def _changes_summary(status: messages.Status) -> tuple[Cell]:
-    pending, held = status["pending_changes"], status["held_changes"]
+    pending = status["pending_changes"]
+    held, rejected = held_and_rejected_counts(status)
+    counts = ((pending, "pending"), (held, "held for approval"), (rejected, "rejected"))
+    text = ", ".join(f"{number:,} {state}" for number, state in counts if number)
     if not pending and (blocked := _names_blocked_by_zone_errors(status)):
         more = f" and {count(len(blocked) - 1, 'more name')}" if len(blocked) > 1 else ""
-        also = f"; {held:,} held for approval" if held else ""
-        return ((f"blocked for {blocked[0]}{more} by a zone error{also}", "warn"),)
-    if not pending and not held:
+        cause = _blocking_cause({lb["zone"] for lb in blocked}, status)
+        also = f"; {text}" if text else ""
+        return ((f"blocked for {blocked[0]['name']}{more} {cause}{also}", "warn"),)
+    if not text:
         return ("none pending",)
-    counts = ((pending, "pending"), (held, "held for approval"))
-    text = ", ".join(f"{number:,} {state}" for number, state in counts if number)
     return ((f"{text}; see dnslbctl changes", "warn" if held else ""),)
 
 
-def _names_blocked_by_zone_errors(status: messages.Status) -> list[str]:
+def _blocking_cause(zones: set[str | None], status: messages.Status) -> str:
+    """Return why the failing `zones` cannot be updated, as a phrase that follows "blocked"."""
+    alerts = status["attention"]
+    unreachable = {row["subject"] for row in alerts if row["kind"] == "server-silent"}
+    affected = {
+        row["subject"]
+        for row in alerts
+        if row["kind"] == "zone-error" and row.get("part_of") in unreachable
+    }
+    return "because the DNS server is unreachable" if zones <= affected else "by a provider error"
+
+
+def _names_blocked_by_zone_errors(status: messages.Status) -> list[messages.LoadBalancerSummary]:
     """Return the unhealthy names whose records are out of date in a zone that has an error.
 
     The daemon plans no changes for a zone that it cannot read, so these do not count as pending.
     """
     failing = {zone["name"] for zone in status["zones"] if zone["error"]}
     return [
-        lb["name"]
+        lb
         for lb in status["troubled"]
         if lb["zone"] in failing
         and lb["state"] != "unknown"

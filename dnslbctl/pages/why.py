@@ -309,7 +309,7 @@ def balancer_lines(
     if delays_s:
         strip = sparkline.duration_sparkline(delays_s, sight.terminal.unicode)
         last = f"  the last one took {duration(delays_s[-1])}"
-        lines.append([("withdrawal  ", "dim"), (strip, ""), (last, "dim")])
+        lines.append([("time to withdraw  ", "dim"), (strip, ""), (last, "dim")])
     return lines
 
 

@@ -95,7 +95,7 @@ def test_down_addresses_still_served_are_reported_first() -> None:
     ]
     told = "192.0.2.2 has been down for 1m30s but is in DNS for www.example.org"
     assert status_page(shown, WIDE)[4] == told
-    told = "192.0.2.3 has been down for 30s but is in the records of api.example.org"
+    told = "192.0.2.3 has been down for 30s but is still published for api.example.org"
     for zone in (UNASKED, replace(ANSWERED, silent=True)):
         unknown = status(picture(www, api, zones={"example.org": zone}))
         assert status_page(unknown, WIDE)[4] == told
@@ -344,7 +344,27 @@ def test_withdrawal_blocked_by_a_zone_error_is_not_shown_as_none_pending() -> No
     shown = status(picture(www, zones={www.zone: ANSWERED}))
     assert "none pending" in "\n".join(status_page(shown, WIDE))
     shown["zones"][0]["error"] = "connection refused"
-    assert "blocked for www.example.org by a zone error" in "\n".join(status_page(shown, WIDE))
+    assert "blocked for www.example.org by a provider error" in _status_text(shown)
+    alert = {"severity": "critical", "since": shown["at"], "sentence": "", "next": "", "about": {}}
+    shown["attention"] = [
+        {**alert, "kind": "server-silent", "subject": "the DNS server"},
+        {**alert, "kind": "zone-error", "subject": www.zone, "part_of": "the DNS server"},
+    ]
+    assert "www.example.org because the DNS server is unreachable" in _status_text(shown)
+
+
+def test_rejected_change_is_not_counted_as_held_for_approval() -> None:
+    shown = status(picture(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
+    alert = {"severity": "info", "since": shown["at"], "sentence": "", "next": "", "about": {}}
+    shown["attention"] = [{**alert, "kind": "dropped", "subject": "5f1c9a02"}]
+    shown["held_changes"] = 1
+    assert "changes 1 rejected;" in _status_text(shown)
+    shown["held_changes"] = 3
+    assert "changes 2 held for approval, 1 rejected;" in _status_text(shown)
+
+
+def _status_text(shown: Any) -> str:
+    return " ".join(" ".join(status_page(shown, WIDE)).split())
 
 
 @pytest.mark.parametrize("scene", SCENES)

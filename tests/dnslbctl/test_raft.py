@@ -119,3 +119,12 @@ def test_membership_change_is_summarized_on_a_terminal(
             monkeypatch.setattr("sys.stderr.isatty", lambda answer=is_terminal: answer)
             assert main(["--socket", str(daemon.path), "raft", *line.split()]) == 0
             assert tuple(capsys.readouterr()) == ("index: 9\n", expected)
+
+
+@pytest.mark.parametrize("typed", ["add-voter", "add_voter"])
+def test_misplaced_option_error_echoes_the_typed_command(
+    typed: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    words = ["raft", typed, "d", "127.0.0.1:1", "--timeout", "4"]
+    assert main(["--socket", str(tmp_path / "s"), *words]) == 2
+    assert capsys.readouterr().err.startswith(f"dnslbctl: --timeout must come before {typed}\n")
