@@ -149,7 +149,7 @@ async def collect_markers(
         try:
             zone = await publication.provider.find_zone(name)
             if zone is None:
-                survey.troubles.append(f"{name}: the provider has no zone for it")
+                survey.troubles.append(f"{name}: the provider has no zone that contains this name")
             elif zone not in seen:
                 seen.add(subject := zone)
                 survey.held[zone] = await fence.read(zone)

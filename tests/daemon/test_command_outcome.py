@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.commands.outcome import describe_result, is_settled
+from dnslb.daemon.commands.outcome import describe_result, is_settled, why_held
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.write_dispatch import WRITTEN_SOON
 from dnslb.model.operator_commands import Command
@@ -178,3 +178,9 @@ def test_resume_lists_the_changes_that_will_be_written() -> None:
     status = picture(changes=(pending,))
     [line] = describe_result({}, status, Command("resume", (), "kim"), DONE)
     assert line == f"{pending.key} will be set to {', '.join(pending.after)}"
+
+
+def test_rejected_change_is_not_described_as_held_for_approval() -> None:
+    held = change("722ada1f", state="held")
+    assert why_held(held).startswith("change 722ada1f is held for approval")
+    assert why_held(replace(held, dropped=True)).startswith("an operator rejected change 722ada1f")

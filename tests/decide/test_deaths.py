@@ -151,10 +151,10 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     (sentence,) = told(world)
     assert sentence == (
         "lb0.example.org, lb1.example.org and lb2.example.org are down: "
-        "12 of 40 endpoints failed but are still in DNS as a last resort"
+        "12 of 12 endpoints failed but are still in DNS as a last resort"
     )
     die(world, *[f"192.0.3.{j}" for j in range(4)])
-    assert ", lb2.example.org and 1 other name are down: 16 of 40 " in told(world)[0]
+    assert ", lb2.example.org and 1 other name are down: 16 of 16 " in told(world)[0]
 
 
 def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
@@ -162,8 +162,8 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     die(world, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
     (sentence,) = told(world)
     assert sentence == (
-        "lb0.example.org is down: 5 of 40 endpoints failed; 1 was withdrawn from DNS and 4 are "
-        "kept in DNS as a last resort"
+        "lb0.example.org is down; across 2 names, 5 of 8 endpoints failed; 1 was withdrawn from "
+        "DNS and 4 are kept in DNS as a last resort"
     )
 
 

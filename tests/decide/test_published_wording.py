@@ -41,7 +41,7 @@ def test_outage_alert_reports_a_flapping_address() -> None:
         world.wait(4)
     (sentence,) = told(world)
     assert sentence.startswith(
-        f"192.0.2.1 in {WWW} failed again (flapping) and was withdrawn from DNS"
+        f"192.0.2.1 in {WWW} failed again soon after recovering and was withdrawn from DNS"
     )
 
 

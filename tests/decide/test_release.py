@@ -32,6 +32,14 @@ def test_released_records_stay_and_are_listed() -> None:
     assert world.kinds() == ["released"]
 
 
+def test_release_of_a_short_name_suggests_the_full_name() -> None:
+    world = released()
+    for name in (WWW, OLD):
+        reply = world.command("release", name.partition(".")[0])
+        assert not reply.ok
+        assert reply.sentence == f"this command requires the full name; did you mean {name}?"
+
+
 def test_alert_for_a_released_name_without_records_reports_no_addresses() -> None:
     world = released()
     world.publish(OLD)

@@ -97,7 +97,8 @@ def test_all_problems_are_reported_at_once(
     errors = check.errors()
     assert len(errors) == 3
     assert any(
-        "www.example.com and a.example.net: the provider has no zone for it" in e for e in errors
+        "www.example.com and a.example.net: the provider has no zone that contains these" in e
+        for e in errors
     )
     assert f"ftp.{ZONE}: is a CNAME to mail.{ZONE}, so" in errors[1]
     assert "belongs to owner id 'them'" in errors[2]

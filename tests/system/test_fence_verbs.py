@@ -237,7 +237,7 @@ def test_unreadable_zone_does_not_block_resetting_the_others(many: Verbs) -> Non
     marked(many, org="hands off", net=OURS)
     many.cfg.write_text(f'{many.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n')
     assert many.run("fence", "reset", "--all", "--yes") == 1
-    assert "www.example.edu: the provider has no zone for it" in many.out
+    assert "www.example.edu: the provider has no zone that contains this name" in many.out
     assert "'dnslb fence reset example.org --config FILE'" in many.out
     assert marked(many) == {"org": "hands off", "net": None, "com": None}
 

@@ -26,7 +26,7 @@ SKEW_S_MAX = 2.0
 """The tolerated clock skew. HTTP and TSIG timestamps have a resolution of one second."""
 _PLACEHOLDER_NAME = "canary.invalid"
 """The name to look up if none is configured. It is in no zone (RFC 6761 6.4)."""
-_NO_ZONE = "the provider has no zone for it"
+_NO_ZONE = "the provider has no zone that contains"
 
 
 class ProviderFinding(NamedTuple):
@@ -89,8 +89,9 @@ class ReadOnlyProviderCheck:
         for sentence, about in troubled.items():
             if names and sentence == _NO_ZONE:
                 step = missing_zone_next_step(about[0], self._config.provider)
+                which = "this name" if len(about) == 1 else "these names"
                 self._report_finding(
-                    ProviderFinding("error", _subject(about), f"{_NO_ZONE}; {step}")
+                    ProviderFinding("error", _subject(about), f"{_NO_ZONE} {which}; {step}")
                 )
             elif names:
                 self._report_finding(ProviderFinding("error", _subject(about), sentence))

@@ -219,6 +219,9 @@ def why_stopped(status: Status, view: LoadBalancerView) -> str | None:
 
 
 def why_held(change: ChangeView) -> str:
+    """Return why a held change is not applied: it was rejected, or it awaits approval."""
+    if change.dropped:
+        return f"an operator rejected change {change.id}; see dnslbctl changes"
     return f"change {change.id} is held for approval; see dnslbctl changes"
 
 

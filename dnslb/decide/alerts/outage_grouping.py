@@ -317,7 +317,11 @@ class OutageGrouper:
         sentence = self._describe_failures(outage) + _describe_dns_status(outage, waiting, limit)
         if len(outage.names) > 1:
             if down:
-                sentence = f"{_list_names(down)} {explanations.is_or_are(down)} down: {sentence}"
+                link = ":"
+                if len(down) < len(outage.names) and not outage.is_of_one_address:
+                    link = f"; across {len(outage.names)} names,"
+                verb = explanations.is_or_are(down)
+                sentence = f"{_list_names(down)} {verb} down{link} {sentence}"
         elif down:
             sentence = f"{name} is down: {sentence}"
             if outage.fates.keys().isdisjoint(_WHY_PUBLISHED):
@@ -345,11 +349,13 @@ class OutageGrouper:
         if names == 1:
             total = self._views[name].total
             where = "" if outage.down else f" in {name}"
+        elif outage.down:  # The alert starts with the affected names, so count only theirs.
+            total = sum(self._views[one].total for one in outage.names)
         if outage.is_of_one_address:
             address = next(iter(outage.addresses))
             verb = "failed" if seen else "was down when first checked"
             if names == 1 and _is_flapping(address, self._views[name]):
-                verb = "failed again (flapping)"
+                verb = "failed again soon after recovering"
             return f"{address.removesuffix('.')}{where} {verb}"
         site = next(iter(outage.sites)) if len(outage.sites) == 1 else ""
         text = f"{outage.endpoints} of {total} endpoints{where}"

@@ -86,7 +86,9 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
             rows.append(StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend))
     if view.state == "down":
         text = f"{view.name} is down: {view.sentence}"
-        if view.published or view.desired:  # Otherwise, the sentence says that DNS has nothing.
+        # The sentence already says what DNS has if that is nothing, or exactly what is kept.
+        is_kept = view.rule == "keep" and set(view.published or ()) == set(view.desired)
+        if (view.published or view.desired) and not is_kept:
             text += published_suffix(view)
         rows.append(StatusAlert.new("critical", "all-down", view.name, text, next_step))
     elif view.unserved:
@@ -412,8 +414,8 @@ def _retry_step(trouble: FailureStreak, *, shows_count: bool = False) -> str:
     count = f" (failed {trouble.failures} times)" if shows_count and trouble.failures > 1 else ""
     if trouble.is_refusal:
         return (
-            "make the fix that the error describes, then run dnslbctl sync; retrying alone does "
-            f"not help{count}"
+            "make the fix that the error describes, then restart dnslb if you changed its "
+            f"settings, or else run dnslbctl sync; retrying alone does not help{count}"
         )
     if trouble.silent_server:
         return (
@@ -545,8 +547,8 @@ def released_name_alerts(
             "DNS without failover"
         )
         step = (
-            f"to give up ownership and keep the records, run dnslbctl release {name}; to "
-            "remove them too, add --delete (only if no other dnslb manages them)"
+            f"run dnslbctl release {name} to give up ownership and keep the records; if no other "
+            "dnslb manages them, you can add --delete to remove them"
         )
         if zones.published(name) == ():
             text = (

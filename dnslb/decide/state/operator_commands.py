@@ -161,14 +161,14 @@ def _resolve_load_balancers(subject: str, live: CommandContext) -> list[str]:
     """Return the load balancers that ``subject`` names; refuse the command if there are none."""
     name = to_qualified_name(subject)
     if not (found := live.resolve_names(name, live.balancers)):
-        _refuse_partial_name(name, live)
+        _refuse_partial_name(name, live.balancers)
         raise CommandRefused(f"unknown load balancer {name}; see dnslbctl endpoints")
     return found
 
 
-def _refuse_partial_name(name: str, live: CommandContext) -> None:
-    """Refuse the command if ``name`` is only the first labels of a load balancer's name."""
-    if full := min((lb for lb in live.balancers if lb.startswith(f"{name}.")), default=None):
+def _refuse_partial_name(name: str, known: Iterable[str]) -> None:
+    """Refuse the command if ``name`` is only the first labels of one of the ``known`` names."""
+    if full := min((lb for lb in known if lb.startswith(f"{name}.")), default=None):
         raise CommandRefused(f"this command requires the full name; did you mean {full}?")
 
 
@@ -511,7 +511,7 @@ def _resolve_names_and_zones(subject: str, live: CommandContext) -> list[str]:
     """Return the load balancers and zones that ``subject`` names; refuse if there are none."""
     name = to_qualified_name(subject)
     if not (found := live.resolve_names(name, {*live.balancers, *live.zones})):
-        _refuse_partial_name(name, live)
+        _refuse_partial_name(name, live.balancers)
         raise CommandRefused(f"{name} is not a load balancer or zone that dnslb manages")
     return found
 
@@ -670,6 +670,7 @@ def _release(command: Command, live: CommandContext, now: Now) -> AcceptedComman
         raise CommandRefused(f"{name} is still configured; remove it from the configuration first")
     if name not in owned:
         if not live.resolve_names(name, live.given_up):
+            _refuse_partial_name(name, owned.union(live.balancers))
             raise CommandRefused(
                 f"dnslb manages no records at {name}, so there is nothing to release"
             )

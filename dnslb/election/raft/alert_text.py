@@ -134,9 +134,12 @@ def no_leader_alert(
     """
     # The missing voters may have a leader of their own, which goes on updating DNS.
     effect = "it cannot update DNS" if missing and voters > needed else "DNS updates have stopped"
-    count = f"{reached} of {voters} voters reachable (quorum {needed})"
-    facts = "; ".join([count, *causes[:LISTED_MAX]])
-    sentence = f"{me} cannot find a leader, so {effect}: {facts}"
+    count, quorum = f"{reached} of {voters} voters", f"reachable (quorum {needed})"
+    head = f"{me} cannot find a leader, so {effect}: {count} {quorum}"
+    if reached >= needed:
+        verb = "is" if reached == 1 else "are"
+        head = f"{me} cannot find a leader although {count} {verb} {quorum}, so {effect}"
+    sentence = "; ".join([head, *causes[:LISTED_MAX]])
     if reached < needed:
         able = [one for one in missing if one not in replaced]
         few = needed - reached
