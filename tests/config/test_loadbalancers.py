@@ -394,18 +394,21 @@ def test_invalid_load_balancer_gives_one_error(loader: Loader, toml: str, told: 
 
 
 @pytest.mark.parametrize(
-    "toml",
+    ("toml", "advice"),
     [
-        '[lb]\nwww.example.org = ["tcp://192.0.2.1:1"]',
-        '[lb]\n[lb.www.example.org]\nttl = 5\nendpoints = ["tcp://192.0.2.1:1"]',
+        ('[lb]\nwww.example.org = ["tcp://192.0.2.1:1"]', '"www.example.org" = [...]'),
+        (
+            '[lb]\n[lb.www.example.org]\nttl = 5\nendpoints = ["tcp://192.0.2.1:1"]',
+            '[lb."www.example.org"]',
+        ),
     ],
 )
-def test_unquoted_dotted_name_gets_quoting_advice(loader: Loader, toml: str) -> None:
+def test_unquoted_dotted_name_gets_quoting_advice(loader: Loader, toml: str, advice: str) -> None:
     (problem,) = loader.problems(toml)
-    assert problem.startswith(
-        "dnslb.toml:2: lb.www.example.org: a name that contains dots must be quot"
+    assert problem == (
+        "dnslb.toml:2: lb.www.example.org: a name that contains dots must be quoted: "
+        f"write {advice}"
     )
-    assert problem.endswith('write "www.example.org" = [...]')
 
 
 def test_deeply_nested_tables_are_reported_as_unknown_key(loader: Loader) -> None:
