@@ -42,7 +42,7 @@ def overview(picture: ViewModel, sight: RenderContext, *, is_stale: bool = False
         ("agents", _agents(picture.agents)),
         ("members", cluster_line(picture.members, picture.status)),
         ("last write", last_write(picture.changes, sight.since) or nothing),
-        ("time to withdraw", _failover_times(picture, sight)),
+        ("withdrawal", _failover_times(picture, sight)),
         ("last read", _last_zone_read(picture.status, sight)),
         ("overrides", _overrides(picture.orders, sight)),
     )
