@@ -128,6 +128,8 @@ def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
         (("no-zone", WWW), ("zone-unknown", WWW)),
         (("no-zone", WWW), ("zone-unknown", "api.example.org")),
         (("degraded", WWW), ("all-down", WWW)),
+        (("raft-refused", "m3"), ("raft-silent", "m3")),
+        (("config-differs", "m3"), ("raft-refused", "m3")),
         (("outage", "192.0.2.1"), ("no-quorum-of-agents", "agents")),
     ],
 )
