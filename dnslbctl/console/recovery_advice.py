@@ -307,6 +307,8 @@ def _manual_check_command(row: EndpointRow) -> tuple[str, ...]:
     """Return a shell command that checks an endpoint manually."""
     protocol, _, rest = row.endpoint.partition("://")
     if protocol in ("http", "https"):
-        return "curl", "-vk", "-m", "5", "-o", "/dev/null", row.endpoint
+        # For a URL without a path, the health check requests /healthz, whereas curl requests /.
+        url = row.endpoint if "/" in rest else f"{row.endpoint}/healthz"
+        return "curl", "-vk", "-m", "5", "-o", "/dev/null", url
     host, _, port = rest.partition("/")[0].rpartition(":")
     return ("nc", "-vz", "-w", "5", host.strip("[]"), port) if host else ("ping", row.address)

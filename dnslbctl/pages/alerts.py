@@ -159,7 +159,4 @@ def _kind(row: messages.Attention, subject: str) -> str:
     title = _KIND_TITLES.get(kind, kind)
     if kind == "server-silent" and "server" not in row.get("about", {}):
         title = "unreachable"  # The subject is already "the DNS server".
-    if kind == "released":
-        # Without a label, the kind would suggest that `dnslbctl release` has already been run.
-        return f"  {title} (kind={kind})"
     return f"  {title}" if kind in title.split() else f"  {title} ({kind})"

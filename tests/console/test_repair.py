@@ -146,6 +146,7 @@ def test_suspect_agent_step_tests_endpoint_that_others_see_up() -> None:
     balancer = picture.lbs["www.example.org"]
     for url, command in {
         "http://192.0.2.10:80/a;b": "curl -vk -m 5 -o /dev/null 'http://192.0.2.10:80/a;b'",
+        "http://192.0.2.10:80": "curl -vk -m 5 -o /dev/null http://192.0.2.10:80/healthz",
         "tcp://[2001:db8::1]:25": "nc -vz -w 5 2001:db8::1 25",
         "exec:check": "ping 192.0.2.10",
     }.items():
