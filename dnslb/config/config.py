@@ -490,7 +490,7 @@ class Config:
     def unverified_reason(self, capabilities: Capabilities) -> str | None:
         """Return the reason why DNS updates are not verified, or None if they are."""
         if not self.verify.enabled:
-            return "--verify-servers is off"
+            return "verify-servers is off"
         if not self.verify.servers and not capabilities.verifiable:
             return "the zone's name servers are unknown; set --verify-servers"
         return None

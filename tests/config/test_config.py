@@ -422,7 +422,7 @@ def test_file_zones_maps_zones_to_paths(loader: Loader) -> None:
 def test_verification_can_be_switched_off(loader: Loader) -> None:
     config = loader.load('verify-servers = "off"')
     assert not config.verify.enabled
-    assert config.unverified_reason(Capabilities(verifiable=True)) == "--verify-servers is off"
+    assert config.unverified_reason(Capabilities(verifiable=True)) == "verify-servers is off"
     assert loader.problems('verify-servers = ["off", "192.0.2.53"]') == [
         "dnslb.toml:1: verify-servers: off cannot be combined with a list of servers"
     ]

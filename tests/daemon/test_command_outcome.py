@@ -111,7 +111,7 @@ def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
     )
     said = describe_result(dict.fromkeys(names, (A,)), picture(done, waits), drain, answer)
     assert said[0] == "1 address withdrawn from DNS"
-    assert said[1].startswith(f"DNS is not updated yet for {names[1]}: ")
+    assert said[1].startswith(f"DNS has not been updated for {names[1]}: ")
 
 
 def test_site_drain_reports_changed_addresses_outside_the_site() -> None:

@@ -162,7 +162,7 @@ def _describe_site(before: Published, status: Status, answer: RespondToCommand) 
     if not (counts or open_):
         yield "no DNS change was needed"
     for why, names in open_.items():
-        yield f"DNS is not updated yet for {join_limited(names)}: {why}"
+        yield f"DNS has not been updated for {join_limited(names)}: {why}"
 
 
 def _why_not_desired(view: LoadBalancerView, address: str) -> str:
@@ -321,7 +321,7 @@ def _describe_zone(status: Status, zone: ZoneView) -> Iterator[str]:
         elif why == _why_left_alone(status, names[0]):
             yield why  # an alert's message, which includes the name
         else:
-            yield f"DNS is not updated yet for {join_limited(names)}: {why}"
+            yield f"DNS has not been updated for {join_limited(names)}: {why}"
 
 
 def _describe_resumed(status: Status) -> Iterable[str]:
