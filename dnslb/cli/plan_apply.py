@@ -232,7 +232,7 @@ def _blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
 def _check_rejected(held: Iterable[Change], orders: Iterable[StandingOrder]) -> None:
     """Raise `CommandRefused` if an operator has rejected one of the held changes.
 
-    Whoever applies the plan may not know about the rejection.
+    The operator who applies the plan may not know about the rejection.
     """
     rejected = {order["subject"]: order["by"] for order in orders if order["kind"] == "drop"}
     for change in held:

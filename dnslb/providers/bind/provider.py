@@ -356,7 +356,7 @@ class PreparedUpdate:
 
     The update is split into several messages only if it does not fit into one.
 
-    If the connection may be dead, or there are several messages, each is first dry-run: its
+    If the connection may be lost, or there are several messages, each is first dry-run: its
     prerequisites are sent without the changes. A single message on a recently used connection skips
     the dry run. The server still checks the same prerequisites, and a refusal is diagnosed
     afterwards.

@@ -139,7 +139,7 @@ class AwsCredentials:
     def renew(self) -> None:
         """Search for credentials again, because AWS has rejected the current ones. This blocks."""
         try:
-            self._fetch(anew=True)
+            self._fetch(search_again=True)
         except ProviderError as error:
             log.warning("could not reload the AWS credentials; keeping the old ones: %s", error)
 
@@ -176,11 +176,11 @@ class AwsCredentials:
             self._fetch, abandon_on_cancel=True, limiter=self._threads
         )
 
-    def _fetch(self, *, anew: bool = False) -> _Issued:
-        """Get the current credentials, with ``anew`` from a new search. This blocks."""
+    def _fetch(self, *, search_again: bool = False) -> _Issued:
+        """Return the current credentials; ``search_again`` searches the chain first. Blocks."""
         from botocore.exceptions import ConfigParseError, ProfileNotFound  # noqa: PLC0415 - lazy
 
-        source = None if anew or self._issued is None else self._issued.source
+        source = None if search_again or self._issued is None else self._issued.source
         try:
             source = source or self._session().get_credentials()
             current = source and source.get_frozen_credentials()
