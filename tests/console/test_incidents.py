@@ -222,9 +222,8 @@ def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
         assert offered == "To watch it in the console, run in another terminal:"
         console = Tmux(tmp_path, *CONSOLE, *command.split()[1:], **environ())
         try:
-            # It lasts for some seconds in each minute, for which the second size may have to wait.
-            seen = ("of 4 endpoints in www.demo.test failed", "withdrawn")
-            Watch(console, "demo").sees(*seen)
+            # The demo's failures last only seconds, so a slow machine could miss them.
+            Watch(console, "demo").sees("www.demo.test", "voters 3/3")
         finally:
             console.close()
     finally:

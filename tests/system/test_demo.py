@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import signal
+import socket
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -96,6 +97,15 @@ def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
         )
 
     watch_demo("--cluster", tmp_path=tmp_path, enough=enough)
+
+
+def test_console_address_accepts_connections_as_soon_as_it_is_printed(tmp_path: Path) -> None:
+    def enough(told: str) -> bool:
+        if found := re.search(r"dnslbctl --leader multi:///([\d.]+):(\d+),", told):
+            socket.create_connection((found[1], int(found[2])), PATIENCE_S).close()
+        return found is not None
+
+    watch_demo(tmp_path=tmp_path, enough=enough)
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

@@ -118,18 +118,19 @@ async def _run_demo(
         nursery.start_soon(_cancel_on_signal, nursery.cancel_scope)
         for endpoint in endpoints:
             await endpoint.start(nursery)
+        demo = DemoState(cluster, endpoints, nursery, screen, places.zone, noted_mono=began)
+        audience = _DemoObserver(demo)
+        # The introduction offers a dnslbctl command, which fails until a member is listening.
+        await cluster.all[0].wait_ready()
         addresses = [member.address for member in cluster.all]
         screen.print_intro(addresses, script.advice, cluster.all[0].config, places.zone)
-        demo = DemoState(cluster, endpoints, nursery, screen, places.zone)
-        demo.announce_change(
+        screen.print_step(
             "all four endpoints are up; one member bootstraps the cluster, and two join"
         )
-        audience = _DemoObserver(demo)
         nursery.start_soon(audience.watch_zone)
         for member in cluster.all:
             nursery.start_soon(audience.follow_log, member)
         with trio.move_on_after(duration_s):
-            await cluster.all[0].wait_ready()
             await run_scenario(demo, script)
         screen.print_summary(audience.writes)
         nursery.cancel_scope.cancel()
@@ -146,18 +147,17 @@ class _DemoObserver:
 
     def __init__(self, demo: DemoState) -> None:
         self._demo = demo
+        self._zone_version = _file_version(demo.zone)
         self.writes = 0
 
     async def watch_zone(self) -> None:
-        seen: tuple[int, int] | None = None
         answered: tuple[str, ...] = ()
         while True:
             await trio.sleep(_POLL_INTERVAL_S)
-            stat = self._demo.zone.stat()
-            if (stat.st_mtime_ns, stat.st_ino) == seen:
+            if (version := _file_version(self._demo.zone)) == self._zone_version:
                 continue
-            self.writes += seen is not None
-            seen = (stat.st_mtime_ns, stat.st_ino)
+            self._zone_version = version
+            self.writes += 1
             addresses = _published_addresses(self._demo.zone)
             if addresses != answered:
                 answered = addresses
@@ -187,6 +187,12 @@ class _DemoObserver:
                 continue
             if (kind := fields.get("event")) in told:
                 self._demo.screen.print_log_event(member.name, str(kind), message)
+
+
+def _file_version(path: Path) -> tuple[int, int]:
+    """Return a value that changes when the file is modified or replaced."""
+    stat = path.stat()
+    return stat.st_mtime_ns, stat.st_ino
 
 
 def _published_addresses(path: Path) -> tuple[str, ...]:
