@@ -7,12 +7,17 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 
 import trio
 
 from dnslb.daemon.alert_log_fields import AlertSubjects
-from dnslb.daemon.alert_log_resolution import quote_alert, successor_kind, why_unresolved
+from dnslb.daemon.alert_log_resolution import (
+    find_successor,
+    missing_evidence,
+    quote_alert,
+    why_still_true,
+)
 from dnslb.daemon.alert_log_throttle import (
     LINES_PER_S,
     AlertChange,
@@ -50,21 +55,23 @@ log = logging.getLogger("dnslb.alerts")
 class AlertLog:
     """Writes the alerts of each status to the log.
 
-    ``mono`` reads the monotonic clock. ``is_former_leaders`` returns whether the alert with a given
-    kind and subject came from another member that has just lost its leadership.
+    ``mono`` reads the monotonic clock. ``why_unchecked`` takes the kind and subject of an ended
+    alert, and returns why the cluster cannot evaluate it any more, or "" if it can.
     """
 
     def __init__(
         self,
         mono: Callable[[], float],
-        is_former_leaders: Callable[[str, str], bool] = lambda _kind, _subject: False,
+        why_unchecked: Callable[[str, str], str] = lambda _kind, _subject: "",
     ) -> None:
         self._mono = mono
-        self._is_former_leaders = is_former_leaders
+        self._why_unchecked = why_unchecked
         self._changes = AlertChanges()
         self._status: Status | None = None
         self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
         """The load balancer and addresses of each firing alert, for the line that resolves it."""
+        self._last_seen_with: dict[AlertKey, Container[AlertKey]] = {}
+        """For each firing alert, the alerts of the last status that listed it."""
         self._lease_lost_mono = -math.inf
         self._is_stopping = False
 
@@ -91,53 +98,37 @@ class AlertLog:
 
     def _write(self, status: Status) -> None:
         subjects = AlertSubjects(status)
-        lines = self._changes.advance(status.attention, self._mono())
-        active = {(row.kind, row.subject) for row in status.attention} if lines else set()
-        # A held change gets a new id, and therefore a new alert, whenever its addresses change.
-        newly_held = {
-            (line.alert.kind, subjects.fields(line.alert).get("lb")): (
-                f"the alert for change {line.alert.subject}"
-            )
-            for line in lines
-            if isinstance(line, AlertChange) and _is_new_held_change(line)
-        }
-        for line in lines:
+        for line in self._changes.advance(status.attention, self._mono()):
             if isinstance(line, Backlog):
                 _log_backlog(line)
                 continue
             key = (line.alert.kind, line.alert.subject)
             if line.transition == "resolved":
-                about = self._fields_by_alert.pop(key)
-                kind = successor_kind(line.alert, active, status, about.get("lb"))
-                successor = (
-                    f"the {kind} alert" if kind else newly_held.get((key[0], about.get("lb")))
-                )
-                self._log_ended(line.alert, about, successor, status)
+                about, older = self._fields_by_alert.pop(key), self._last_seen_with.pop(key)
+                self._log_ended(line.alert, about, older, status)
             else:
                 self._fields_by_alert[key] = subjects.fields(line.alert)
                 _log_active(line, self._fields_by_alert[key])
+        active = {(row.kind, row.subject) for row in status.attention}
+        self._last_seen_with |= dict.fromkeys(active & self._fields_by_alert.keys(), active)
 
     def _log_ended(
-        self, alert: StatusAlert, about: Mapping[str, str], successor: str | None, status: Status
+        self,
+        alert: StatusAlert,
+        about: Mapping[str, str],
+        older: Container[AlertKey],
+        status: Status,
     ) -> None:
-        """Log that an alert has ended; ``successor`` names the alert that replaced it, if any."""
+        """Log that an alert has ended; ``older`` has the alerts that it was last listed with."""
         if self._is_stopping:
             return
         fields = _fields(alert, "resolved", about)
         quoted, lb = quote_alert(alert), about.get("lb")
-        key = (alert.kind, alert.subject)
-        if successor is not None:
-            text = f"alert replaced: {quoted} is superseded by {successor}"
-        elif self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
-            self._changes.forget(key)
-            text = (
-                "alert closed: this instance is no longer the leader; the next leader will "
-                f"recheck {quoted}"
-            )
-        elif self._is_former_leaders(*key):
-            self._changes.forget(key)
-            text = f"alert closed: leadership changed; the next leader will recheck {quoted}"
-        elif (why := why_unresolved(alert, status)) is not None:
+        if (successor := find_successor(alert, lb, older, status)) is not None:
+            text = f"alert replaced: {quoted} is superseded by {quote_alert(successor)}"
+        elif why := self._why_not_evaluated(alert, about, status):
+            text = f"alert closed: cannot recheck {quoted}, because {why}"
+        elif why := why_still_true(alert, about, status):
             text = f"alert closed: {why}"
         else:
             text = f"alert resolved: was {quoted}"
@@ -147,16 +138,22 @@ class AlertLog:
                 fields |= _event_fields(alert, about) | {"event": "caught-up"}
         log.info("%s", text, extra={"fields": fields})
 
-
-def _is_new_held_change(change: AlertChange) -> bool:
-    """Return whether an alert has just fired whose subject is the id of a held change."""
-    transition, alert = change
-    is_about_id = alert.kind != "held-return" and alert.subject != MORE
-    return transition == "firing" and alert.kind.startswith("held-") and is_about_id
+    def _why_not_evaluated(
+        self, alert: StatusAlert, about: Mapping[str, str], status: Status
+    ) -> str | None:
+        """Explain why this instance cannot tell whether an ended alert is still true, or None."""
+        why = self._why_unchecked(alert.kind, alert.subject)
+        if not why and self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
+            why = "this instance is no longer the leader"
+        if not why:
+            return missing_evidence(alert, about, status)
+        # A change in the cluster ended the alert, so its return does not count as flapping.
+        self._changes.forget((alert.kind, alert.subject))
+        return why
 
 
 def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:
-    transition, alert = change
+    transition, alert = change.transition, change.alert
     fields = _fields(alert, "firing", about)
     if alert.part_of is not None:
         fields["part_of"] = alert.part_of
@@ -166,6 +163,9 @@ def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:
     text = f"alert {transition}: {alert.sentence}"
     if transition == "flapping":
         text = f"alert firing: {alert.sentence} (this alert is flapping)"
+    elif (before := change.before) is not None and before.sentence == alert.sentence:
+        lowered = f"severity lowered from {before.severity} to {alert.severity}"
+        text = f"alert updated: {lowered}; {alert.sentence}"
     log.log(_LEVELS[alert.severity], "%s", text, extra={"fields": fields})
 
 

@@ -1,35 +1,38 @@
-"""Describes an alert that has ended, and tells a real recovery from a change of kind."""
+"""Tells a real recovery from the other ways in which an alert can end.
+
+An alert is resolved only if its condition was evaluated and found to be false. It is not resolved
+if another alert took over (`find_successor`), if the evidence for evaluating it is missing
+(`missing_evidence`), or if the condition still holds (`why_still_true`).
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterator, Mapping
 
+from dnslb.daemon.alert_log_fields import AlertSubjects
 from dnslb.daemon.alert_log_throttle import AlertKey
+from dnslb.decide.alerts.root_causes import link_to_root_causes, root_causes_by_subject
 from dnslb.model.config_warnings import LOCAL_ONLY_ADDRESSES
-from dnslb.model.status import OUTAGE, Status, StatusAlert
+from dnslb.model.status import MORE, OUTAGE, SEVERITIES, LoadBalancerView, Status, StatusAlert
 
 _CLAUSE_END = re.compile(r'"[^"]*"|\([^()]*\)|([;.] |, so )')
 """Matches the end of a clause in its group, skipping quoted and parenthesized text."""
-_SUCCESSORS: Mapping[str, tuple[str, ...]] = {
-    "agent-silent": ("agent-suspect",),
-    "agent-suspect": ("agent-silent",),
-    "all-down": ("unknown", "frozen"),
-    "config-differs": ("raft-silent", "raft-refused"),
-    "degraded": ("all-down", "unknown", "frozen"),
-    "disagreement": ("unknown", "frozen"),
-    "family-down": ("all-down", "unknown", "frozen"),
-    "no-zone": ("zone-unknown",),
-    "raft-refused": ("raft-silent",),
-    "site-degraded": ("site-down", "site-overridden"),
-    "unknown": ("all-down", "frozen", "visitors"),
-    "zone-unknown": ("no-zone",),
+_HEALTH_KINDS = ("all-down", "degraded", "disagreement", "family-down")
+_SITE_KINDS = ("site-degraded", "site-down")
+_TOPIC_OF_KIND = {
+    kind: kinds[0]
+    for kinds in (
+        (*_HEALTH_KINDS, "unknown", "frozen", "visitors"),
+        (*_SITE_KINDS, "site-overridden"),
+        ("agent-silent", "agent-suspect"),
+        ("drift", "held-drift"),
+        ("no-zone", "zone-unknown"),
+        ("raft-refused", "raft-silent"),
+    )
+    for kind in kinds
 }
-"""For each kind, the kinds that take its place for the same subject while the problem persists."""
-_RTYPES = ("A", "AAAA", "CNAME")
-_NO_QUORUM: AlertKey = ("no-quorum-of-agents", "agents")
-_NEED_A_QUORUM = frozenset({OUTAGE, "site-degraded", "site-down"})
-"""The kinds that also disappear when health becomes unknown."""
+"""Groups the kinds that report different states of the same thing."""
 
 
 def quote_alert(alert: StatusAlert) -> str:
@@ -43,34 +46,84 @@ def quote_alert(alert: StatusAlert) -> str:
     return f'"{clause}"'
 
 
-def why_unresolved(alert: StatusAlert, status: Status) -> str | None:
+def find_successor(
+    alert: StatusAlert, lb: str | None, older: Container[AlertKey], status: Status
+) -> StatusAlert | None:
+    """Return the alert that took over from an ended one, or None.
+
+    A successor began when the alert ended, so it is not among the ``older`` alerts. It is either
+    the alert's root cause, or about the same thing and at least as severe. ``lb`` is the load
+    balancer that the ended alert was about, if any.
+    """
+    newer = [row for row in status.attention if (row.kind, row.subject) not in older]
+    subjects, rank = AlertSubjects(status), SEVERITIES.index
+    for row in newer:
+        is_alike = _topic(row.kind) == _topic(alert.kind) and row.subject != MORE
+        if not is_alike or rank(row.severity) > rank(alert.severity):
+            continue
+        # The subject of a held change is an id, which changes whenever its addresses do.
+        is_change = alert.kind.startswith("held-") and alert.kind != "held-return"
+        if subjects.fields(row).get("lb") == lb if is_change else row.subject == alert.subject:
+            return row
+    linked = link_to_root_causes([*newer, alert._replace(part_of=None)], status.zones)[-1]
+    return root_causes_by_subject(newer).get(linked.part_of or "")
+
+
+def _topic(kind: str) -> str:
+    return _TOPIC_OF_KIND.get(kind, kind)
+
+
+def missing_evidence(alert: StatusAlert, about: Mapping[str, str], status: Status) -> str | None:
+    """Explain why this status cannot tell whether an ended alert is still true, or return None.
+
+    ``about`` has the alert's ``lb`` and ``address`` log fields.
+    """
+    if alert.kind in (*_HEALTH_KINDS, *_SITE_KINDS, OUTAGE):
+        return _missing_health(alert, about, status)
+    if alert.kind == "agent-suspect" and any(
+        agent.name == alert.subject and not agent.fresh for agent in status.agents
+    ):
+        return f"agent {alert.subject} has no vote"
+    view = status.loadbalancers.get(alert.subject) if alert.kind == "no-zone" else None
+    if view and view.zone is None and any(row.kind == "zone-unknown" for row in status.attention):
+        return f"the zone lookup for {view.name} is failing"
+    return None
+
+
+def _missing_health(alert: StatusAlert, about: Mapping[str, str], status: Status) -> str | None:
+    addresses = about.get("address", "").split(",")
+    for view in _views_of(alert, about, status):
+        if view.frozen is not None:
+            return f"dnslb has stopped updating {view.name}"
+        if alert.kind != OUTAGE and view.state == "unknown":
+            return f"the health of {view.name} is unknown"
+        for one in view.endpoints if view.state != "healthy" else ():
+            if one.endpoint.address in addresses and one.verdict.state == "unknown":
+                return f"the health of {one.endpoint.address.removesuffix('.')} is unknown"
+    if any(row.kind == "no-quorum-of-agents" for row in status.attention):
+        return "too few agents have a vote"
+    return None
+
+
+def _views_of(
+    alert: StatusAlert, about: Mapping[str, str], status: Status
+) -> Iterator[LoadBalancerView]:
+    """Yield the load balancers that an alert named, if they are still configured."""
+    for name in dict.fromkeys([about.get("lb", ""), *(alert.facts.names if alert.facts else ())]):
+        if name in status.loadbalancers:
+            yield status.loadbalancers[name]
+
+
+def why_still_true(alert: StatusAlert, about: Mapping[str, str], status: Status) -> str | None:
     """Explain why an alert has ended although its text is still true, or return None."""
     if alert.kind.startswith("held-") and alert.subject in status.operator.dropped:
         return f"change {alert.subject} was rejected; it was held because {quote_alert(alert)}"
     view = status.loadbalancers.get(alert.subject) if alert.kind == "loopback-published" else None
     if view and any(one.endpoint.address in LOCAL_ONLY_ADDRESSES for one in view.endpoints):
         return f"{quote_alert(alert)} is still true, but that address is not in use at the moment"
-    return None
-
-
-def successor_kind(
-    alert: StatusAlert, active: Container[AlertKey], status: Status, lb: str | None
-) -> str | None:
-    """Return the kind of the active alert that took the place of an ended one, or None.
-
-    ``lb`` is the load balancer that the ended alert was about, if any.
-    """
-    if alert.kind == "held-drift" and any(("drift", f"{lb} {t}") in active for t in _RTYPES):
-        return "drift"
-    for kind in _SUCCESSORS.get(alert.kind, ()):
-        if (kind, alert.subject) in active:
-            return kind
-    if alert.kind in _NEED_A_QUORUM and _NO_QUORUM in active:
-        return _NO_QUORUM[0]
-    if alert.kind == "no-zone":
-        # One zone-unknown alert covers many names, and its subject is only the first of them.
-        view = status.loadbalancers.get(alert.subject)
-        is_failing = any(row.kind == "zone-unknown" for row in status.attention)
-        if is_failing and view is not None and view.zone is None:
-            return "zone-unknown"
+    # A follower's outage alert gives way to the leader's, which may have another subject.
+    addresses = about.get("address", "").split(",")
+    for view in _views_of(alert, about, status) if alert.kind == OUTAGE else ():
+        if any(death.address in addresses for death in view.deaths):
+            return f"{quote_alert(alert)} is now reported in another outage alert"
     return None

@@ -53,6 +53,8 @@ class AlertChange(NamedTuple):
 
     transition: Transition
     alert: StatusAlert
+    before: StatusAlert | None = None
+    """The last logged version of an alert that has become less severe."""
 
 
 class Backlog(NamedTuple):
@@ -131,7 +133,9 @@ class AlertChanges:
                 logged.better_since = mono
             if logged.is_flapping and mono - logged.better_since < STABLE_S:
                 return None
-            return AlertChange("updated", alert) if alert else AlertChange("resolved", before)
+            if alert is None:
+                return AlertChange("resolved", before)
+            return AlertChange("updated", alert, before)
         logged.better_since = None
         if alert is None:
             if not logged.recent_recoveries(mono):
@@ -149,7 +153,7 @@ class AlertChanges:
 
     def _admit(self, change: AlertChange, mono: float) -> bool:
         """Charge one line to the change's rate limit; return False if the limit is exhausted."""
-        transition, alert = change
+        transition, alert = change.transition, change.alert
         # This summary alert gives the size of a mass failure, so it is never delayed.
         if alert.subject == MORE:
             return True

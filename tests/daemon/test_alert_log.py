@@ -25,7 +25,15 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Approval
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import ChangeView, LogEntry, Severity, StatusAlert, ZoneView
+from dnslb.model.status import (
+    AlertFacts,
+    ChangeView,
+    LoadBalancerState,
+    LogEntry,
+    Severity,
+    StatusAlert,
+    ZoneView,
+)
 from tests.doubles.operations import ep, lb
 
 WWW = "www.example.org"
@@ -111,8 +119,8 @@ def test_resolved_line_reports_that_the_name_was_removed() -> None:
 def test_held_change_with_a_new_id_is_logged_as_replaced() -> None:
     bench = Bench()
     bench.show(alert("critical", "held-withdrawal", "c1"))
-    _, ended = bench.show(alert("critical", "held-withdrawal", "c2"))
-    assert ended["msg"] == 'alert replaced: "it failed" is superseded by the alert for change c2'
+    _, ended = bench.show(alert("critical", "held-withdrawal", "c2", "it spread; see why"))
+    assert ended["msg"] == 'alert replaced: "it failed" is superseded by "it spread"'
 
 
 def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
@@ -126,21 +134,57 @@ def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
     ("before", "after"),
     [
         (("no-zone", WWW), ("zone-unknown", WWW)),
-        (("no-zone", WWW), ("zone-unknown", "api.example.org")),
         (("degraded", WWW), ("all-down", WWW)),
         (("raft-refused", "m3"), ("raft-silent", "m3")),
-        (("config-differs", "m3"), ("raft-refused", "m3")),
-        (("outage", "192.0.2.1"), ("no-quorum-of-agents", "agents")),
+        (("raft-no-reserve", "cluster"), ("raft-silent", "m3")),
+        (("zone-error", "example.org"), ("server-silent", "the DNS server")),
     ],
 )
-def test_alert_that_only_changes_its_kind_is_logged_as_replaced(
+def test_alert_that_another_takes_over_is_logged_as_replaced(
     before: tuple[str, str], after: tuple[str, str]
 ) -> None:
     bench = Bench(loadbalancers={WWW: replace(lb(WWW, ep("http://192.0.2.1:80")), zone=None)})
     bench.show(alert("critical", *before))
-    _, ended = bench.show(alert("critical", *after))
-    assert ended["msg"].startswith("alert replaced: ")
-    assert ended["msg"].endswith(f" is superseded by the {after[0]} alert")
+    _, ended = bench.show(alert("critical", *after, "it spread"))
+    assert ended["msg"] == 'alert replaced: "it failed" is superseded by "it spread"'
+
+
+def test_recovery_is_not_mistaken_for_a_replacement() -> None:
+    bench, degraded = Bench(), alert("warning", "degraded")
+    bench.show(alert("critical", "all-down"))
+    assert brief(bench.show(degraded))[-1] == 'info alert resolved: was "it failed"'
+    bench.show(degraded, alert("warning", "family-down"))
+    assert brief(bench.show(degraded)) == ['info alert resolved: was "it failed"']
+
+
+@pytest.mark.parametrize(
+    ("kind", "state", "obstacle"),
+    [
+        ("all-down", "unknown", f"the health of {WWW} is unknown"),
+        ("outage", "unknown", "the health of 192.0.2.1 is unknown"),
+        ("outage", "degraded", "the health of 192.0.2.1 is unknown"),
+        ("no-zone", "healthy", f"the zone lookup for {WWW} is failing"),
+    ],
+)
+def test_alert_that_cannot_be_evaluated_is_closed_not_resolved(
+    kind: str, state: LoadBalancerState, obstacle: str
+) -> None:
+    view = lb(WWW, ep("http://192.0.2.1:80", "unknown"), state=state, zone=None)
+    bench, lookup = Bench(loadbalancers={WWW: view}), alert("warning", "zone-unknown", "a.org")
+    one = alert("critical", kind, "192.0.2.1" if kind == "outage" else WWW)
+    one = one._replace(facts=AlertFacts(names=(WWW,)))
+    bench.show(lookup, one)
+    (closed,) = bench.show(lookup)
+    assert closed["msg"] == f'alert closed: cannot recheck "it failed", because {obstacle}'
+    assert closed["fields"]["state"] == "resolved"
+
+
+def test_lower_severity_is_reported_if_the_text_is_unchanged() -> None:
+    bench = Bench()
+    bench.show(alert("warning", "unknown"))
+    assert brief(bench.show(alert("info", "unknown"))) == [
+        "info alert updated: severity lowered from warning to info; it failed"
+    ]
 
 
 def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
@@ -148,18 +192,20 @@ def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
     zone, agent = alert("critical", "zone-error", "example.org"), alert("warning", "agent-silent")
     bench.show(zone, agent, lease=lease)
     (closed,) = bench.show(agent)
-    assert closed["msg"].startswith("alert closed: this instance is no longer the leader")
+    assert closed["msg"].endswith("because this instance is no longer the leader")
     (resolved,) = bench.show(after_s=10)
     assert resolved["msg"].startswith("alert resolved: ")
 
 
 def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None:
     bench, zone = Bench(), alert("critical", "zone-error", "example.org")
-    bench.log = AlertLog(lambda: bench.mono, lambda kind, _: kind == zone.kind)
+    bench.log = AlertLog(
+        lambda: bench.mono, lambda kind, _: "the leader changed" * (kind == zone.kind)
+    )
     for _ in range(4):
         assert brief(bench.show(zone, after_s=5)) == ["error alert firing: it failed"]
         assert brief(bench.show()) == [
-            'info alert closed: leadership changed; the next leader will recheck "it failed"'
+            'info alert closed: cannot recheck "it failed", because the leader changed'
         ]
     bench.show(alert("critical", "raft-no-leader"))
     assert bench.show()[0]["msg"].startswith("alert resolved: ")

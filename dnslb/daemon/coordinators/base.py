@@ -158,6 +158,6 @@ class Coordinator:
     def share_alerts(self, rows: Sequence[StatusAlert]) -> None:
         """Send these alerts to the other members to display, while this instance is the leader."""
 
-    def is_former_leaders_alert(self, kind: str, subject: str) -> bool:
-        """Return whether this alert came from a leader that has only just lost its leadership."""
-        return False
+    def why_alert_is_unchecked(self, kind: str, subject: str) -> str:
+        """Return why the cluster cannot evaluate an alert that has just ended, or "" if it can."""
+        return ""

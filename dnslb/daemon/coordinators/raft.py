@@ -194,8 +194,8 @@ class RaftCoordinator(Coordinator):
     def share_alerts(self, rows: Sequence[StatusAlert]) -> None:
         self._member.set_alerts(rows)
 
-    def is_former_leaders_alert(self, kind: str, subject: str) -> bool:
-        return self._member.status.is_former_leaders_alert(kind, subject)
+    def why_alert_is_unchecked(self, kind: str, subject: str) -> str:
+        return self._member.status.why_alert_is_unchecked(kind, subject)
 
 
 class VotingAgents:

@@ -369,6 +369,8 @@ class ClusterStatus:
         self._leader_since = clock.now().mono
         self._no_tolerance_since = clock.now().mono
         self._firing_subjects: dict[str, set[str]] = {}
+        # The kinds of alert that can be evaluated only over a connection to their subject.
+        self._peer_kinds = {DIGEST, REFUSED}
         # For each unreachable member, the alert that was last shown about it.
         self._unreachable: dict[str, AlertText] = {}
         # The digest of this member's dnslb configuration; a reload may change it.
@@ -614,10 +616,16 @@ class ClusterStatus:
         self._shown_for_leader = (member.leader, set(added))
         rows.update(added)
 
-    def is_former_leaders_alert(self, kind: str, subject: str) -> bool:
-        """Return whether this alert came from a leader that has only just lost its leadership."""
+    def why_alert_is_unchecked(self, kind: str, subject: str) -> str:
+        """Return why the cluster cannot evaluate an alert that has just ended, or "" if it can."""
+        member = self._node.member
+        is_peer = subject != self._me.id and member.configuration.find(subject) is not None
+        if is_peer and kind in self._peer_kinds and subject not in self._node.transport.peers:
+            return f"{subject} is not connected to this member"
         at, keys = self._left_by_leader
-        return (kind, subject) in keys and self._clock.now().mono - at < _LEADER_CHANGE_S
+        if (kind, subject) in keys and self._clock.now().mono - at < _LEADER_CHANGE_S:
+            return "the leader has changed" if member.leader else "there is no leader"
+        return ""
 
     def _keep_unresolved_member_alerts(self, rows: _AlertsByKey, now: float) -> None:
         """Keep the alerts about unreachable members while no leader can confirm or resolve them.
@@ -706,6 +714,7 @@ class ClusterStatus:
                 rows[DIGEST, one.id] = self._config_difference_alert(one.id, software.digest)
             for alert in self.inquiries.alerts.get(one.id, ()):
                 if alert.subject == one.id:
+                    self._peer_kinds.add(alert.kind)
                     said = f"{one.id}: {alert.sentence}"
                     rows[alert.kind, one.id] = AlertText(alert.severity, said, alert.next)
             _, failure = self._refusals.get(

@@ -105,7 +105,7 @@ async def test_follower_tells_a_resolved_alert_from_one_that_ends_with_the_leade
             with trio.fail_after(5):
                 while key in b.rows:  # noqa: ASYNC110
                     await trio.sleep(0.1)
-            assert b.member.status.is_former_leaders_alert(*key) == hands_over
+            assert bool(b.member.status.why_alert_is_unchecked(*key)) == hands_over
 
 
 async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(

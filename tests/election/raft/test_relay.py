@@ -192,12 +192,15 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         b.member.announce_config_digest("d1")
         await trio.sleep(1.5)
         assert ("config-differs", "b") not in a.rows
+        why_unchecked = a.member.status.why_alert_is_unchecked
+        assert why_unchecked("config-differs", "b") == ""
         b.member.announce_config_digest("d3")
         await trio.sleep(1.5)
         assert ("config-differs", "b") in a.rows
         await made.shut(b)
         await trio.sleep(1.5)
         assert ("config-differs", "b") not in a.rows
+        assert why_unchecked("config-differs", "b") == "b is not connected to this member"
 
 
 async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
