@@ -178,10 +178,14 @@ class ProviderTemporary(ProviderError):
 
 
 class ServerUnresponsive(ProviderTemporary):
-    """A DNS server is unreachable or does not respond."""
+    """A DNS server is unreachable or does not respond.
 
-    def __init__(self, message: str, server: str) -> None:
-        super().__init__(message)
+    The message is ``problem`` followed by ``advice``, which an alert shows separately.
+    """
+
+    def __init__(self, problem: str, server: str, advice: str = "") -> None:
+        super().__init__(f"{problem}; {advice}" if advice else problem)
+        self.problem, self.advice = problem, advice
         self.silent_server = server
 
 

@@ -95,7 +95,7 @@ def cluster_summary(rows: RowFormatter) -> list[Line]:
 
 def member_details(rows: RowFormatter, key: str) -> list[Line]:
     member = next((m for m in rows.picture.members if m["id"] == key), None)
-    return [] if member is None else [*member_lines(member), []]
+    return [] if member is None else [*member_lines(member, rows.picture.status["election"]), []]
 
 
 def event_details(rows: RowFormatter, key: int) -> list[Line]:

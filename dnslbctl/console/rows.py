@@ -219,7 +219,7 @@ class RowFormatter(RenderContext):
         behind = member["lag"]
         return (
             (sanitize(member["id"]), "bold" if leads else ""),
-            (role_of(member), "key" if leads else ""),
+            (role_of(member, self.picture.status["election"]), "key" if leads else ""),
             (member["suffrage"], "" if member["suffrage"] == "voter" else "held"),
             (f"{self.mark(mark)} {word}", tone),
             (

@@ -101,7 +101,7 @@ def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal)
         age = since(row["since"], at)
         # A name may have gone down long after the first of an outage's endpoints failed.
         is_outage = row["kind"] == OUTAGE and row["severity"] != "info"
-        lines.append(f"{head}  {what}, {f'first failure {age} ago' if is_outage else f'for {age}'}")
+        lines.append(f"{head}  {what}, {f'alert raised {age} ago' if is_outage else f'for {age}'}")
         lines += paragraph(row["sentence"], terminal, 4)
         if row["next"]:
             lines += paragraph(row["next"], terminal, 12, f"    {terminal.mark('to'):<2}next: ")
@@ -159,4 +159,5 @@ def _kind(row: messages.Attention, subject: str) -> str:
     title = _KIND_TITLES.get(kind, kind)
     if kind == "server-silent" and "server" not in row.get("about", {}):
         title = "unreachable"  # The subject is already "the DNS server".
-    return f"  {title}" if kind in title.split() else f"  {title} ({kind})"
+    # The kind "released" would contradict that alert's advice, which is to release the name.
+    return f"  {title}" if kind in (*title.split(), "released") else f"  {title} ({kind})"

@@ -58,8 +58,10 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
     return table(header, rows, terminal, right=(3, 4))
 
 
-def role_of(member: messages.Member) -> str:
+def role_of(member: messages.Member, election: str = "raft") -> str:
     """Return a member's role for display; the role of an unreachable member cannot be known."""
+    if member["role"] == "standby" and election not in ("raft", "k8s"):
+        return "inactive"  # A single instance that is starting or stopping stands by for nobody.
     return "unknown" if is_unreachable(member) else member["role"]
 
 
@@ -84,14 +86,15 @@ def cluster_line(members: Sequence[messages.Member], status: messages.Status) ->
     return [("the Lease is held by ", "dim"), (sanitize(status["leader"]["id"]), "bold")]
 
 
-def member_lines(member: messages.Member) -> list[Line]:
+def member_lines(member: messages.Member, election: str) -> list[Line]:
     """Render a member's address, version and configuration digest for the details pane."""
     shown = (
         ("address", member["address"]),
         ("version", member["version"]),
         ("config", member["config_digest"]),
     )
-    lines: list[Line] = [[(sanitize(member["id"]), "bold"), (f"  {role_of(member)}", "dim")]]
+    role = role_of(member, election)
+    lines: list[Line] = [[(sanitize(member["id"]), "bold"), (f"  {role}", "dim")]]
     return [
         *lines,
         *([(f"{what}  ", "dim"), (sanitize(said) or "unknown", "")] for what, said in shown),

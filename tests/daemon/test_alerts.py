@@ -84,10 +84,12 @@ async def test_unresponsive_dns_server_alerts_until_it_responds() -> None:
     status = Watchable(replace(picture(), zones={zone.name: zone for zone in (fine, failing)}))
     alerts, told = ActiveAlerts(lambda: 100.0, lambda: None), list[object]()
     news = ZoneChangeForwarder(status, lambda: True, told.append, alerts)
-    news.report_unresponsive(ServerUnresponsive("192.0.2.53 does not answer", "192.0.2.53:53"))
+    error = ServerUnresponsive("192.0.2.53 does not answer", "192.0.2.53:53", "check its log")
+    news.report_unresponsive(error)
     (row,) = alerts.merge_into(status.value).attention
     assert (row.severity, row.kind) == ("critical", "server-silent")
-    assert "192.0.2.53 does not answer" in row.sentence
+    assert row.sentence.endswith(": 192.0.2.53 does not answer")
+    assert row.next.startswith("check its log; ")
     assert row.facts == AlertFacts(server="192.0.2.53:53")
     for _ in range(2):
         news.report_unresponsive(None)

@@ -32,6 +32,7 @@ ONE_OF_TWO = {
         ),
         ("disagreements verdicts, disagreement a, disagreement b, agent-suspect a1", "a1"),
         ("raft-no-leader m1, raft-refused m2, raft-refused m3, raft-address m1", "m1 m1"),
+        ("raft-no-leader m1, raft-silent m3, agent-silent m3", "m1"),
         ("raft-silent m3, raft-refused m3, raft-refused m4", "m3 m4"),
         ("raft-silent m3, agent-silent m3, raft-no-reserve cluster, agent-silent a4", "m3 a4"),
         ("raft-silent m2, raft-silent m3, raft-no-reserve cluster", "m2 m3 cluster"),

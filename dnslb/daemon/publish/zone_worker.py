@@ -34,6 +34,7 @@ from dnslb.errors import (
     ProviderError,
     ProviderRefusal,
     ProviderTemporary,
+    ServerUnresponsive,
 )
 from dnslb.model.lease import FencingToken, Lease, Takeover
 from dnslb.model.names import plain_name, qualify_if_known
@@ -698,8 +699,11 @@ class ZoneChangeForwarder:
             return
         self._tells = True
         where = f" at provider {self._provider}" if self._provider else ""
-        sentence = f"DNS updates{where} are not possible: {error}"
-        step = "restore that server; dnslb then resumes updates automatically"
+        problem, advice = str(error), "restore that server"
+        if isinstance(error, ServerUnresponsive) and error.advice:
+            problem, advice = error.problem, error.advice
+        sentence = f"DNS updates{where} are not possible: {problem}"
+        step = f"{advice}; dnslb resumes updates automatically once the server responds"
         facts = AlertFacts(server=error.silent_server)
         self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, sentence, step, facts)
 

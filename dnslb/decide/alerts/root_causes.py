@@ -98,6 +98,9 @@ def _find_root_cause(
                 causes.append(DISAGREEMENTS)
             found = (_single_or_none(subjects.get(kind, [])) for kind in causes)
             return next((one for one in found if one is not None), None)
+        case "raft-silent":
+            # Its text and advice assume a leader, and the no-leader alert lists the same member.
+            return _single_or_none(subjects.get("raft-no-leader", []))
         case "raft-no-reserve":
             return _single_or_none(silent)
         case "raft-refused" if row.severity == "info":

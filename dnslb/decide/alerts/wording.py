@@ -164,9 +164,10 @@ def agent_alerts(
             f"{'reach an anchor' if is_anchor_missing else 'reporting'} (quorum {quorum}), so "
             "health is unknown and failover is not possible"
         )
+        missing = explanations.join_limited([one.name for one in agents if not one.fresh], 3)
         step = (
-            "start the missing agents; if they are running, check their network, their "
-            "certificates, and that their names match the `agents` setting"
+            f"start the missing agents ({missing}); if they are running, check their logs and "
+            "network"
         )
         if len(agents) == 1:
             problem = "cannot reach any anchor" if is_anchor_missing else "is not reporting"
@@ -394,6 +395,8 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     text = f"zone {zone.name}{where}: {trouble.error}"
     if zone.refused_names:  # The error starts with these names.
         text = f"in zone {zone.name}{where}, dnslb cannot update {trouble.error}"
+    elif trouble.silent_server:
+        text = f"cannot update {text}"
     elif not where and trouble.error.startswith(f"{zone.name} "):
         text = f"zone {trouble.error}"
     if zone.came_from:

@@ -263,7 +263,8 @@ def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
         "info",
         f"bootstrap is waiting for {names} to catch up with the leader and be promoted to "
         "voter; DNS is not updated until then",
-        f"start dnslb on {names}. To bootstrap without {without_vote[0]} instead, run: {command}",
+        f"wait; if this persists, check that dnslb is running on {names}. Only if "
+        f"{without_vote[0]} is permanently lost, run {command}",
         AlertFacts(command=command),
     )
 

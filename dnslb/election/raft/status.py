@@ -757,11 +757,14 @@ class ClusterStatus:
         sentence = f"{peer} and {me} have different configurations"
         if known := self.inquiries.difference(peer, digest, self.digest):
             sentence += f": {known}"
-        return AlertText(
-            "warning",
-            sentence,
-            "give both members the same configuration, then run dnslbctl reload on each",
-        )
+        step = "give both members the same configuration, then run dnslbctl reload on each"
+        leader = self._node.member.leader
+        leaders = self._software.get(leader or "")
+        if leader in (me, peer):
+            step += f"; {leader} is the leader"
+        elif leaders and (alike := {self.digest: me, digest: peer}.get(leaders.digest)):
+            step += f"; {alike} matches the leader {leader}"
+        return AlertText("warning", sentence, step)
 
     def _add_failure_tolerance_alert(self, rows: _AlertsByKey, now: float) -> None:
         """Add an alert if the failure of one particular voter would cost the cluster its quorum.

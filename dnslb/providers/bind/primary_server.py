@@ -328,18 +328,18 @@ def untrusted_response_error(server: PrimaryServer, why: str) -> ProviderTempora
 
 def unreachable_error(server: PrimaryServer, why: str) -> ProviderTemporary:
     return ServerUnresponsive(
-        f"the {legacy_text.unreachable_server(server)} by TCP ({why[:1].lower()}{why[1:]}); check "
-        "that named is running and reachable",
+        f"the {legacy_text.unreachable_server(server)} by TCP ({why[:1].lower()}{why[1:]})",
         str(server),
+        "check that named is running and reachable",
     )
 
 
 def no_response_error(server: PrimaryServer, why: str) -> ProviderTemporary:
     """Return the error for a query that got no response; retrying it is harmless."""
     return ServerUnresponsive(
-        f"the {legacy_text.unresponsive_server(server)} ({why}); check its log, and any "
-        "firewall in between",
+        f"the {legacy_text.unresponsive_server(server)} ({why})",
         str(server),
+        "check its log, and any firewall in between",
     )
 
 

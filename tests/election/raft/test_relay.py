@@ -183,6 +183,8 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         b.member.announce_config_digest("d2")
         await trio.sleep(1.5)
         assert "b and a have different configurations" in a.rows["config-differs", "b"]
+        assert a.steps["config-differs", "b"].endswith("; a is the leader")
+        assert made.daemons["c"].steps["config-differs", "b"].endswith("; c matches the leader a")
         views = {one.id: one for one in a.member.view().members}
         assert [views[name].config_digest for name in "abc"] == ["d1", "d2", "d1"]
         assert [views[name].lag for name in "abc"] == [0, 0, 0]
