@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import tomllib
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -14,6 +16,7 @@ from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.render import describe_findings, render_config
 from dnslb.cli.init.survey import SurveyedName, choose_service_checks
 from dnslb.cli.init.zone_location import ZoneLocation
+from tests.daemon.test_delivery import serving
 from tests.sources import endpoints
 from tests.sources.test_checks_services import (
     MYSQL_DENIED,
@@ -89,13 +92,42 @@ async def test_greeting_selects_the_check_on_any_port(
     ],
 )
 @pytest.mark.usefixtures("no_waiting")
-async def test_response_selects_the_check_on_any_port_without_sending_http(
+async def test_response_selects_the_check_on_any_port_without_alarming_redis(
     asked: bytes, response: bytes, scheme: str, keys: dict[str, object]
 ) -> None:
     seen: list[bytes] = []
     async with endpoints.serving(responding(asked, response, seen)) as port:
         assert written(await surveyed(port)) == (scheme, keys)
-    assert not any(b"HTTP/" in one for one in seen)
+    assert not any(b"Host:" in one or b"POST" in one for one in seen)
+    assert any(b"HTTP/" in one for one in seen) == (scheme == "tcp"), "HTTP is tried last"
+
+
+@pytest.mark.usefixtures("no_waiting")
+async def test_python_http_server_gets_an_http_check(tmp_path: Path) -> None:
+    """It responds to a malformed request with an HTML page that has no status line."""
+    handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
+    with serving(ThreadingHTTPServer(("127.0.0.1", 0), handler)) as port:
+        keys = {**QUIET, "host-header": f"a.example.org:{port}"}
+        assert written(await surveyed(port)) == ("http", keys)
+
+
+@pytest.mark.parametrize("rejection", [b"", b"Bad Request\n", b"<html>"])
+@pytest.mark.usefixtures("no_waiting")
+async def test_web_server_that_rejects_junk_without_a_status_line_gets_an_http_check(
+    rejection: bytes,
+) -> None:
+    async def serve(stream: trio.abc.Stream) -> None:
+        is_http = b" HTTP/1." in await stream.receive_some()
+        await stream.send_all(b"HTTP/1.1 200 OK\r\n\r\n" if is_http else rejection)
+
+    async with endpoints.serving(serve) as port:
+        assert written(await surveyed(port))[0] == "http"
+
+
+@pytest.mark.usefixtures("no_waiting")
+async def test_html_without_any_http_response_gets_no_http_check() -> None:
+    async with endpoints.serving(responding(b"", b"<html>", [])) as port:
+        assert written(await surveyed(port))[0] == "tcp"
 
 
 @pytest.mark.usefixtures("no_waiting")

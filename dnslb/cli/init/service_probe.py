@@ -34,6 +34,9 @@ TIMEOUT_S = 2.0
 SERVERS_MAX = 5
 """The number of a name's servers that are probed."""
 _HTTP_STATUS = re.compile(rb"HTTP/1\.[01] ([1-5]\d\d)")
+_HTML = re.compile(rb"\s*<(?:!doctype html|html|head|body|title|h1)", re.IGNORECASE)
+_HTTP_PROBE = "HEAD / HTTP/1.0\r\n\r\n"
+"""A request that is safe for any server: it has no Host header, which Redis logs as an attack."""
 
 T = TypeVar("T")
 
@@ -144,9 +147,12 @@ class _Servers:
             for sample in samples:
                 if check := request.check_for(sample.data, is_tls=self.is_tls):
                     return await self._refine(check, request)
-                # Send HTTP only to a server that has responded in HTTP: Redis logs it as an attack.
+                # Send Host only to a server that has responded in HTTP: Redis logs it as an attack.
                 if _HTTP_STATUS.match(sample.data):
                     return await self._find_http()
+            # Python's http.server takes junk for HTTP/0.9, and sends a page without a status line.
+            if any(_HTML.match(one.data) for one in samples) and await self._responds_to_http():
+                return await self._find_http()
             if late := await self.find_by_greeting([one for one in samples if one.login]):
                 return late
         return None
@@ -155,7 +161,14 @@ class _Servers:
         """Try all known protocols, and then whether the servers respond to text at all."""
         if found := await self.find_by_request(catalog.REQUESTS):
             return found
+        # A web server may ignore a malformed request, or reject it without a status line.
+        if await self._responds_to_http():
+            return await self._find_http()
         return await self.confirm(catalog.ANY_RESPONSE)
+
+    async def _responds_to_http(self) -> bool:
+        samples = await self.sample(_HTTP_PROBE, RESPONSE_S)
+        return any(_HTTP_STATUS.match(one.data) for one in samples)
 
     async def _refine(self, check: ServiceCheck, request: Request) -> ServiceCheck:
         """Return the check for a recognized protocol, given what else the servers reveal."""
