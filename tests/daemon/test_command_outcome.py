@@ -173,6 +173,29 @@ def test_sync_does_not_call_a_zone_with_differing_records_in_sync() -> None:
     )
 
 
+def test_sync_reports_only_the_external_changes_that_it_reverted() -> None:
+    reverted = change(cause="drift", state="applied", applied_wall=WALL + 1)
+    earlier = replace(reverted, id="c0ffee02", applied_wall=WALL - 1)
+    failover = replace(reverted, id="c0ffee03", cause="health")
+    elsewhere = replace(reverted, id="c0ffee04", zone="example.net")
+    changes = (reverted, earlier, failover, elsewhere)
+    status = picture(zones={ANSWERED.name: ANSWERED}, changes=changes)
+    assert describe_result({}, status, sync(), DONE, since_wall=WALL) == (
+        "zone example.org was re-read and is now in sync",
+        "www.example.org A was changed outside dnslb; dnslb withdrew 192.0.2.2 to restore it",
+    )
+
+
+def test_sync_reports_the_external_change_that_it_is_reverting() -> None:
+    repair = change(cause="drift", state="applying")
+    www = lb("www.example.org", ep(f"tcp://{A}:80"), published=repair.before, desired=(A,))
+    status = picture(www, zones={ANSWERED.name: ANSWERED}, changes=(repair,))
+    assert describe_result({}, status, sync(), DONE, since_wall=WALL) == (
+        "zone example.org was re-read",
+        "www.example.org A was changed outside dnslb; dnslb is withdrawing 192.0.2.2 to restore it",
+    )
+
+
 def test_resume_lists_the_changes_that_will_be_written() -> None:
     pending = change(state="pending")
     status = picture(changes=(pending,))

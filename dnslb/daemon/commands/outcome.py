@@ -7,6 +7,7 @@ accepted the write. No I/O.
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -65,16 +66,24 @@ def endpoints_awaiting_recovery(status: Status, answer: RespondToCommand) -> Ite
 
 
 def describe_result(
-    before: Published, status: Status, command: Command, answer: RespondToCommand
+    before: Published,
+    status: Status,
+    command: Command,
+    answer: RespondToCommand,
+    since_wall: float = math.inf,
 ) -> tuple[str, ...]:
-    """Return the detail lines of a command's reply, such as one per load balancer and address."""
+    """Return the detail lines of a command's reply, such as one per load balancer and address.
+
+    A sync reports the external changes that it is reverting, or that were reverted since
+    ``since_wall``.
+    """
     if command.kind == "pause":
         if not is_settled(status, command, answer, 0.0):
             return ("a write that started before the pause is still in progress",)
         return ()
     if command.kind == "sync":
         zones = (status.zones[name] for name in _synced(status, command))
-        return tuple(line for zone in zones for line in _describe_zone(status, zone))
+        return tuple(line for zone in zones for line in _describe_zone(status, zone, since_wall))
     if command.kind == "resume":
         return tuple(_describe_resumed(status))
     if command.kind == "release":
@@ -271,6 +280,8 @@ def _blocking_change(status: Status, view: LoadBalancerView) -> ChangeView | Non
 
 # -------------------------------------------------------------------------------------- zones
 
+_REPAIRS_MAX = 10
+
 
 def _synced(status: Status, command: Command) -> list[str]:
     return sorted({zone for s in command.subjects or ("",) for zone in _zones_of(status, s)})
@@ -305,7 +316,7 @@ def _zones_of(status: Status, subject: str) -> list[str]:
     return [view.zone for view in views if view.zone is not None and view.zone in status.zones]
 
 
-def _describe_zone(status: Status, zone: ZoneView) -> Iterator[str]:
+def _describe_zone(status: Status, zone: ZoneView, since_wall: float) -> Iterator[str]:
     """Yield the result of a zone's sync, and what happens to the names that are out of sync."""
     if zone.error is not None:
         yield f"the sync of zone {zone.name} failed: {zone.error}"
@@ -314,14 +325,40 @@ def _describe_zone(status: Status, zone: ZoneView) -> Iterator[str]:
     for view in status.loadbalancers.values():
         if view.zone == zone.name and (why := _why_out_of_sync(status, view.name)):
             differing.setdefault(why, []).append(view.name)
-    yield f"zone {zone.name} was re-read{'' if differing else ' and is in sync'}"
+    updating = set(differing.pop(_IN_PROGRESS, ()))
+    repairs = [
+        change
+        for change in status.changes
+        if (change.zone, change.cause) == (zone.name, "drift")
+        and change.before != change.after
+        and (
+            (change.applied_wall or 0.0) >= since_wall
+            or (change.state in ("pending", "applying") and change.key.name in updating)
+        )
+    ]
+    in_sync = " and is now in sync" if repairs else " and is in sync"
+    yield f"zone {zone.name} was re-read{'' if differing or updating else in_sync}"
+    yield from map(_describe_repair, repairs[:_REPAIRS_MAX])
+    if len(repairs) > _REPAIRS_MAX:
+        yield f"{len(repairs)} records in all were changed outside dnslb; see dnslbctl changes"
+    if others := sorted(updating - {change.key.name for change in repairs}):
+        yield f"dnslb is updating {join_limited(others)} to the desired records"
     for why, names in differing.items():
-        if why == _IN_PROGRESS:
-            yield f"dnslb is updating {join_limited(names)} to the desired records"
-        elif why == _why_left_alone(status, names[0]):
+        if why == _why_left_alone(status, names[0]):
             yield why  # an alert's message, which includes the name
         else:
             yield f"DNS has not been updated for {join_limited(names)}: {why}"
+
+
+def _describe_repair(change: ChangeView) -> str:
+    """Describe how dnslb restores a record that was changed externally."""
+    added = [one.removesuffix(".") for one in change.after if one not in change.before]
+    withdrawn = [one.removesuffix(".") for one in change.before if one not in change.after]
+    is_done = change.applied_wall is not None
+    adds, withdraws = ("added", "withdrew") if is_done else ("is adding", "is withdrawing")
+    verbs = ((adds, added), (withdraws, withdrawn))
+    steps = " and ".join(f"{verb} {join_limited(values)}" for verb, values in verbs if values)
+    return f"{change.key} was changed outside dnslb; dnslb {steps} to restore it"
 
 
 def _describe_resumed(status: Status) -> Iterable[str]:

@@ -122,7 +122,7 @@ class DaemonOperations:
                 "check dnslbctl status and dnslbctl events"
             )
             return CommandReply(False, (sentence,))
-        detail = describe_result(before, self._status.value, command, answer)
+        detail = describe_result(before, self._status.value, command, answer, given.wall)
         if command.wait:
             lagging = waiting.lagging(self._status.value, answer)
             return CommandReply(False, (*late, *detail, *lagging), waited=True)
