@@ -226,9 +226,9 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     message = f"the configuration was reloaded: {explanations.plural(lbs, 'load balancer')}"
     if leader := leader_with_other_config(instance.cluster_view(), config.digest):
         message += f"; it takes effect when the leader ({leader}) reloads the same configuration"
-    if later:
-        message += f"; a restart is required to apply {explanations.plural(later, 'setting')}"
-    instance.note("config-reloaded", message)
+    # Only the event counts the settings, because the reply lists them.
+    restart = f"; a restart is required to apply {explanations.plural(later, 'setting')}"
+    instance.note("config-reloaded", message + (restart if later else ""))
     warnings = (f"warning: {warning}" for warning in config.warnings)
     return CommandReply(True, (message, *waiting.values(), *warnings))
 

@@ -375,7 +375,7 @@ class Controller:
             text = f'the command "{words}" from {command.by} {outcome}: {result.error}'
             self._log.log(kind, text, now)
             return
-        text = f"command from {command.by}: {accepted.sentence}"
+        text = f"{command.by} ran {command.kind}: {accepted.sentence}"
         self._log.log("command", text, now, reason=command.reason, by=command.by)
         if accepted.reread:
             self._zones.reread(accepted.reread)

@@ -189,6 +189,15 @@ def test_drain_reports_that_it_removes_the_expiry_of_an_earlier_drain() -> None:
     assert "replaces" not in world.command("drain", A).sentence
 
 
+def test_second_pause_reports_the_pause_that_it_replaces() -> None:
+    world = World(settings(balancer(WWW, endpoint(SHARED, A)))).start()
+    assert world.command("pause", reason="audit").sentence == "DNS updates paused"
+    assert world.command("pause", reason="move").sentence == (
+        'DNS updates were already paused by kim (reason "audit"); this pause replaces that one '
+        "and lasts until resumed"
+    )
+
+
 def test_command_with_a_partial_name_suggests_the_full_name() -> None:
     world = World(settings(balancer(WWW, endpoint(SHARED, A)))).start()
     assert world.command("learn", "www").sentence.endswith(f"full name; did you mean {WWW}?")

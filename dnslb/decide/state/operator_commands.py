@@ -521,6 +521,11 @@ def _pause(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
     pause = Pause(scope, reason, command.by, now.wall, command.expires_wall)
     where = f" for {scope}" if scope else ""
     sentence = f"DNS updates{where} paused{_expiry_suffix(command)}"
+    if (earlier := live.operator.pauses.get(scope)) is not None:
+        sentence = (
+            f'DNS updates{where} were already paused by {earlier.by} (reason "{earlier.reason}"); '
+            f"this pause replaces that one and lasts{_expiry_suffix(command) or ' until resumed'}"
+        )
     return AcceptedCommand((SetPause(pause),), sentence)
 
 
@@ -537,7 +542,7 @@ def _resume(command: Command, live: CommandContext) -> AcceptedCommand:
                 raise CommandRefused(f"{scope} is paused {_describe_wider_pause(wider)}")
             return AcceptedCommand((), f"{scope} is not paused")
     if not scopes:
-        return AcceptedCommand((), "nothing to resume: DNS updates are not paused")
+        return AcceptedCommand((), "DNS updates are not paused, so there is nothing to resume")
     what = explanations.join_limited([s or "everything" for s in scopes])
     where = "" if ANY_SCOPE in scopes else f" for {what}"
     sentence = f"DNS updates{where} resumed"
