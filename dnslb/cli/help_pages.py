@@ -63,8 +63,11 @@ PLAN = HelpPage(
     "Check the endpoints, read the zones, and show which DNS records would change and why. Nothing "
     "is written. If the running dnslb holds these changes for approval, the output ends with an ID "
     "for --apply.\n\n"
-    "Exits with 0 if nothing would change, 2 if something would, and 1 on errors. With --apply, it "
-    "exits with 0 once DNS matches the plan.",
+    "Exits with 0 if nothing would change, 2 if something would, and 1 if no plan can be computed. "
+    "With --apply, it exits with 0 once DNS matches the plan.\n\n"
+    "The exit code does not report problems that prevent updates, such as a missing zone or a zone "
+    "with another owner. To detect those in a script, use --json, and check that no entry in "
+    '"problems" has the severity "critical".',
     ("dnslb plan --config dnslb.toml", "dnslb plan --config dnslb.toml --apply b387be24e8e5"),
     (options.CONFIG, options.JSON, options.APPLY),
     takes_daemon_flags=True,

@@ -216,5 +216,6 @@ def _check_key(config: NotifyConfig, origin: FromFile, findings: ProblemCollecto
         )
 
 
-def _host(url: Secret) -> str | None:
-    return urlsplit(url.reveal()).hostname
+def _host(url: Secret) -> str:
+    """Return the URL's host, and its port if it has one, without any credentials."""
+    return urlsplit(url.reveal()).netloc.rpartition("@")[2].lower()

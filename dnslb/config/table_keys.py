@@ -524,6 +524,8 @@ _STEERING_HINT = (
     "; dnslb gives all clients the same records, but your name server can steer them by weight or "
     "location: see docs/guides/weights-and-geo.md"
 )
+_NOTIFY_HINT = "; for Slack and other receivers, see docs/operations/alerting.md"
+_AS_DEFAULT = " or, as the default for all names, above the first table"
 
 
 def unknown_key_hint(key: str, known: Iterable[str]) -> str:
@@ -535,8 +537,8 @@ def unknown_key_hint(key: str, known: Iterable[str]) -> str:
         return _STEERING_HINT
     for table, keys in _TABLES.items():
         if key in keys:
-            return f"; this key belongs in {table}"
-    return typo_hint(key, known)
+            return f"; this key belongs in {table}{_AS_DEFAULT if key in DEFAULT_KEYS else ''}"
+    return typo_hint(key, known) or (_NOTIFY_HINT if known is NOTIFY_KEYS else "")
 
 
 def read_keys(

@@ -73,9 +73,9 @@ def validate_settings(
     _check_pitfalls(loadbalancers, findings)
     if not loadbalancers and not findings.has_errors:
         findings.warn("", "no load balancer is configured, so there is nothing to publish")
-    if not has_tables and values[Config.provider] is None and values.is_valid(Config.provider):
+    if not has_tables and values[Config.provider] is None and not findings.has_errors:
         findings.warn(
-            "", "no provider is configured, so dnslb shows its decisions but does not update DNS"
+            "", "no provider is configured, so dnslb will run health checks but will not update DNS"
         )
 
 

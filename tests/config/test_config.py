@@ -531,6 +531,13 @@ class TestFile:
             "this key belongs in [notify]",
         ]
 
+    def test_misplaced_ttl_may_be_meant_as_the_default(self, loader: Loader) -> None:
+        (problem,) = loader.problems("[lb]\nttl = 30")
+        assert problem.endswith("or, as the default for all names, above the first table")
+
+    def test_unknown_receiver_points_to_the_alerting_guide(self, loader: Loader) -> None:
+        assert loader.problems('[notify]\nslack = "x"')[-1].endswith("operations/alerting.md")
+
     def test_flag_names_used_as_file_keys_are_rejected_with_a_hint(self, loader: Loader) -> None:
         assert loader.problems('cfg = "x"\ninstance-id = "y"\nagent = ["z"]') == [
             "dnslb.toml:1: cfg: a configuration file cannot include another file",

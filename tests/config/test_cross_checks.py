@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.config.errors import ConfigProblems
 from dnslb.config.flag_types import Address
+from dnslb.config.load import load_config
 from tests.config.loading import MINIMAL, Loader
 
 
@@ -311,8 +313,14 @@ class TestReportAge:
 def test_nothing_to_publish_is_a_warning(loader: Loader) -> None:
     assert loader.warnings() == [
         "no load balancer is configured, so there is nothing to publish",
-        "no provider is configured, so dnslb shows its decisions but does not update DNS",
+        "no provider is configured, so dnslb will run health checks but will not update DNS",
     ]
+
+
+def test_missing_provider_is_not_mentioned_if_dnslb_cannot_start() -> None:
+    with pytest.raises(ConfigProblems) as raised:
+        load_config([], {})
+    assert not raised.value.warnings
 
 
 def test_etcd_password_over_plain_http_gives_a_warning(loader: Loader) -> None:

@@ -80,8 +80,9 @@ def test_header_error_does_not_show_its_value(loader: Loader) -> None:
 def test_typical_webhook_urls_are_accepted(loader: Loader, url: str) -> None:
     config = loader.load(f'[notify]\nwebhook = "{url}"\nheartbeat = "{url}"')
     assert config.notify is not None
-    assert config.notify.receiver == "the webhook at a.example.org"
-    assert config.notify.heartbeat_receiver == "the heartbeat at a.example.org"
+    host = "a.example.org:8443" if ":8443" in url else "a.example.org"
+    assert config.notify.receiver == f"the webhook at {host}"
+    assert config.notify.heartbeat_receiver == f"the heartbeat at {host}"
 
 
 def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:

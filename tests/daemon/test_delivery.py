@@ -202,7 +202,7 @@ async def test_rejected_delivery_reports_reason_without_secrets(
 ) -> None:
     with served(Received(lambda body: answer)) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
-    assert error == f"the webhook at 127.0.0.1 {sentence}"
+    assert error == f"the webhook at {url.split('/')[2]} {sentence}"
 
 
 @pytest.mark.parametrize(
@@ -229,7 +229,7 @@ async def test_malformed_webhook_response_is_reported(answer: bytes, sentence: s
     with serving(socketserver.TCPServer(("127.0.0.1", 0), Handler)) as port:
         error = await deliver(NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/")), FIRING)
     assert error is not None
-    assert error.startswith(f"the webhook at 127.0.0.1 {sentence}")
+    assert error.startswith(f"the webhook at 127.0.0.1:{port} {sentence}")
 
 
 @pytest.mark.parametrize(
@@ -291,7 +291,7 @@ async def test_unreachable_webhook_is_reported() -> None:
         pass
     config = NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/"))
     error = await deliver(config, FIRING)
-    assert error == "the webhook at 127.0.0.1 cannot be reached (connection refused)"
+    assert error == f"the webhook at 127.0.0.1:{port} cannot be reached (connection refused)"
 
 
 async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -300,7 +300,7 @@ async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -
     with served(Received(lambda body: (200, str(release.wait(100))))) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
         release.set()
-    assert error == "the webhook at 127.0.0.1 did not respond within 0.2 s"
+    assert error == f"the webhook at {url.split('/')[2]} did not respond within 0.2 s"
 
 
 async def test_webhook_with_untrusted_certificate_gets_no_message(
