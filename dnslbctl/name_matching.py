@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dnslbctl.errors import Refused
 
 LISTED_MAX = 20
+SIMILARITY_MIN = 0.6
 
 
 def is_endpoint(text: str) -> bool:
@@ -32,6 +33,22 @@ def resolve_partial_name(text: str, names: Iterable[str]) -> str | None:
     if len(found) > 1:
         raise Refused(f"{text} is ambiguous; it matches {format_candidates(found)}")
     return found[0] if found else None
+
+
+def similar_names(text: str, names: Iterable[str]) -> list[str]:
+    """Return the names that `text` may be a typo of.
+
+    Trailing labels that both have in common are ignored, or all names of a zone would be similar.
+    """
+    from difflib import SequenceMatcher  # noqa: PLC0415 - only after a typing mistake
+
+    def is_similar(name: str) -> bool:
+        typed, known = text.casefold().rstrip(".").split("."), name.partition("@")[0].split(".")
+        while len(typed) > 1 and len(known) > 1 and typed[-1] == known[-1]:
+            del typed[-1], known[-1]
+        return SequenceMatcher(None, ".".join(typed), ".".join(known)).ratio() >= SIMILARITY_MIN
+
+    return list(filter(is_similar, sorted(set(names))))
 
 
 def format_candidates(names: list[str]) -> str:

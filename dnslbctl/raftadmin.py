@@ -41,6 +41,7 @@ from dnslbctl.raft_usage import (
 from dnslbctl.session import COMMAND_TIMEOUT_S, CommandSession
 
 PAUSE_S = 0.5
+_NO_LIMIT = "indefinitely (set -timeout to limit the wait)"
 _VALUE_FLAGS = ("ca", "crt", "health_check_service", "key", "timeout")
 _BOOLEAN_FLAGS = ("async", "json", "leader", "yes")
 # The boolean values that Go's flag package accepts.
@@ -244,7 +245,8 @@ def _connect(call: cli.Invocation) -> tuple[CommandSession, Client]:
                 raise
             if not is_said:
                 why = str(error).removesuffix(BY_OTHER_WAYS).removesuffix(CHECK_MEMBERS)
-                log("Waiting: " + why.rstrip("; \n"))
+                limit = "until the timeout" if call.has("--timeout") else _NO_LIMIT
+                log("Waiting: " + why.rstrip("; \n") + f"; retrying {limit}")
                 is_said = True
             time.sleep(PAUSE_S)
         else:

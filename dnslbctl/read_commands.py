@@ -1,6 +1,6 @@
 """The read-only commands: each queries the daemon and returns a `CommandOutput`.
 
-They print nothing themselves, so that --watch can call them repeatedly.
+They print no results themselves, so that --watch can call them repeatedly.
 """
 
 from __future__ import annotations
@@ -234,7 +234,8 @@ def _why_endpoint(session: CommandSession) -> CommandOutput:
 def _query_by_partial_name(session: CommandSession, ask: Callable[[str], Reply]) -> Reply:
     """Call `ask` for the load balancer named by the first argument.
 
-    The argument is a full name, or a part that matches only one name.
+    The argument is a full name, or a part that matches only one name. A partial match is reported,
+    because a mistyped name can be part of another one.
     """
     text = session.call.arguments[0]
     try:
@@ -242,18 +243,20 @@ def _query_by_partial_name(session: CommandSession, ask: Callable[[str], Reply])
     except (Denied, Elsewhere):
         raise
     except Refused as refused:
-        from dnslbctl.name_matching import resolve_partial_name  # noqa: PLC0415
+        from dnslbctl.name_matching import resolve_partial_name, similar_names  # noqa: PLC0415
 
         names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
         if (name := resolve_partial_name(text, names)) == text:
             raise  # the name exists, so the error has another cause
         if name is None:
-            near = cli.suggest_closest(text, names)
+            near = cli.suggest_closest(text, similar_names(text, names))
             if near and text.casefold().rstrip(".") in session.get("/status").value["released"]:
                 raise  # the name is spelled correctly, but is no longer configured
             raise Refused(f"{refused}{near}") from refused
     session.call.arguments[0] = name  # keep the resolved name for later --watch refreshes
-    return ask(name)
+    reply = ask(name)
+    session.note(f"showing {name}, a partial match for {text}")
+    return reply
 
 
 def availability(session: CommandSession) -> CommandOutput:

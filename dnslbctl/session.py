@@ -154,6 +154,11 @@ class CommandSession:
                 sys.stderr.write(f"{output.sanitize(sentence)}\n")
         return reply
 
+    def note(self, sentence: str) -> None:
+        """Print a remark about the text output to standard error; with --json, print nothing."""
+        if not self.json:
+            sys.stderr.write(f"dnslbctl: {output.sanitize(sentence)}\n")
+
     def show(self, value: object, lines: Callable[[], Iterable[str]]) -> None:
         """Print `value` as JSON if --json was given, otherwise the result of `lines`."""
         if self.json:

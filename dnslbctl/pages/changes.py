@@ -197,7 +197,11 @@ def last_write(changes: Iterable[messages.Change], age: Callable[[str | None], s
     if not written:
         return []
     newest = max(written, key=lambda change: change["applied_at"] or "")
-    answered = f", published after {_took_s(newest):.1f} s" if newest["published_at"] else ""
+    answered = ""
+    if published_at := newest["published_at"]:
+        # Count from the write, not from the decision: a pause or retries may lie in between.
+        took_s = max(from_time(published_at) - from_time(newest["applied_at"] or ""), 0.0)
+        answered = f", published {took_s:.2f} s later"
     return [
         (f"{age(newest['applied_at'])} ago: ", ""),
         (f"{sanitize(newest['name'])} {newest['type']}", "bold"),
@@ -209,15 +213,6 @@ def summarize_failover_times(times_s: Sequence[float]) -> str:
     """Summarize failover times as their median and maximum."""
     median_s = sorted(times_s)[len(times_s) // 2]
     return f"median {median_s:.1f} s, max {max(times_s):.1f} s"
-
-
-def _took_s(change: messages.Change) -> float:
-    """Return the seconds from a change's decision until the name servers returned it.
-
-    For an unverified change, the interval ends when the provider accepted it.
-    """
-    end = change["published_at"] or change["applied_at"] or ""
-    return max(from_time(end) - from_time(change["created_at"]), 0.0)
 
 
 # ---------------------------------------------------------------------------- for the console

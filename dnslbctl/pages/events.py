@@ -25,6 +25,9 @@ def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
     """
     when = terminal.paint(clock(str(event.get("at", "")), at), "dim")
     message = event_message(event)
+    # Names can share an endpoint, and each has its own event about it.
+    if event.get("kind") == "verdict" and (name := event.get("lb")):
+        message = f"{sanitize(name)} endpoint {message}"
     if member := event.get("member"):
         message = f"{sanitize(member)}: {message}"
     return f"{when}  {sanitize(event_label(event)):<12}  {message}"

@@ -111,8 +111,7 @@ def _endpoint_state(status: messages.Status) -> Headline | None:
     if names["unknown"] and status["gate"]:
         return Headline("STARTING", "warn", "Waiting for the agents' health checks.")
     if names["unknown"]:
-        detail = f"The health of {count(names['unknown'], 'name')} is unknown; see below."
-        return Headline("UNVERIFIED", "warn", detail)
+        return Headline("UNVERIFIED", "warn", _why_unknown(status))
     if names["healthy"] < names["total"]:
         affected = f"{names['total'] - names['healthy']:,} of {count(names['total'], 'name')}"
         return Headline(
@@ -125,6 +124,17 @@ def _endpoint_state(status: messages.Status) -> Headline | None:
     if not names["total"]:
         return Headline("IDLE", "aside", "No load balancers are configured.")
     return None
+
+
+def _why_unknown(status: messages.Status) -> str:
+    """Explain why names are in the unknown state, which is also normal while up-after runs."""
+    total = status["loadbalancers"]["unknown"]
+    listed = [lb for lb in status["troubled"] if lb["state"] == "unknown" and not lb["frozen"]]
+    if len(listed) == total and len({lb["sentence"] for lb in listed}) == 1:
+        subject = listed[0]["name"] if total == 1 else f"each of {total} names"
+        return f"For {subject}, {listed[0]['sentence']}."
+    verb = "is" if total == 1 else "are"
+    return f"{count(total, 'name')} {verb} not known to be healthy; see below."
 
 
 def _dns_state(status: messages.Status) -> Headline:

@@ -34,7 +34,7 @@ def overview(picture: ViewModel, sight: RenderContext, *, is_stale: bool = False
 
     `is_stale` is true if the console has lost its connection to the daemon.
     """
-    nothing: Line = [("none known to this instance", "dim")]
+    nothing: Line = [("no recent write recorded", "dim")]
     said: tuple[tuple[str, Line], ...] = (
         ("names", _names(picture)),
         ("endpoints", _endpoints(picture, is_stale=is_stale)),

@@ -168,7 +168,9 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
     if why["plan_id"]:
         # Omit term 0: it belongs to a single instance, which has no leader elections.
         term = f" (leader term {why['term']})" if why["term"] else ""
-        rows.append(("log", f"for the last change, search for plan={why['plan_id']}{term}"))
+        # A plan id is a digest of the write, so earlier identical writes have the same one.
+        hint = f"search for plan={why['plan_id']}; the newest matches are the last write{term}"
+        rows.append(("log", hint))
     elif in_past and why["term"]:
         rows.append(("term", str(why["term"])))
     if why["gate"]:

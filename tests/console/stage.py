@@ -334,7 +334,7 @@ ENTRIES = (
     entry("command", "kim drained http://203.0.113.13:80 in img.example.org", 5400 - 1800),
     entry(
         "verdict",
-        "https://198.51.100.10:443 in shop.example.org is down",
+        "https://198.51.100.10:443: health check failed",
         671,
         lb="shop.example.org",
     ),
@@ -342,5 +342,5 @@ ENTRIES = (
         "held", "5f1c9a02 is held: shop.example.org A would lose 2 of 3", 670, lb="shop.example.org"
     ),
     entry("agent", "ams-3 is silent: its votes do not count", 94),
-    entry("verdict", "https://192.0.2.12:443 in api.example.org is down", 42, lb="api.example.org"),
+    entry("verdict", "https://192.0.2.12:443: health check failed", 42, lb="api.example.org"),
 )

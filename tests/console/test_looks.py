@@ -22,7 +22,7 @@ def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon)
     daemon.shown.show(replace(well, operator=CROWD.operator))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("no alerts", "www.example.org A, published after 1.8 s")
+        await hands.until_shown("no alerts", "www.example.org A, published 1.40 s later")
         for shown in (
             "names       1, all healthy",
             "endpoints   3, all up",

@@ -7,6 +7,7 @@ difference. `cat` shows those with colours as a terminal does.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -136,7 +137,8 @@ def test_output_matches_the_golden_file(
         monkeypatch.setenv(name, value)
     code = main(page.line.split())
     printed = capfdbinary.readouterr()
-    assert (code, printed.err) == (page.code, b"")
+    assert code == page.code
+    assert re.fullmatch(rb"(dnslbctl: showing \S+, a partial match for \w+\n)?", printed.err)
     path = GOLDEN / f"{page.name}.txt"
     if os.environ.get("DNSLB_GOLDEN") == "write":
         path.write_bytes(printed.out)

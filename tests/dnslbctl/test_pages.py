@@ -19,9 +19,10 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.status import NO_PROVIDER, Status, ZoneView
 from dnslbctl.display_terms import override_target
 from dnslbctl.endpoint_filters import sort_endpoints
-from dnslbctl.output import Terminal, sanitize, time_left
+from dnslbctl.output import Terminal, sanitize, text_of, time_left
 from dnslbctl.pages.changes import changes_page, last_write, no_changes_in_period
 from dnslbctl.pages.endpoints import display_name, endpoints_page
+from dnslbctl.pages.events import event_line
 from dnslbctl.pages.headline import headline
 from dnslbctl.pages.members import members_page
 from dnslbctl.pages.overrides import overrides_page
@@ -377,3 +378,29 @@ def test_status_of_an_older_daemon_is_shown_without_the_optional_keys(scene: str
     page = status_page(shown, WIDE)
     assert page[0].startswith("dnslb here  [")
     assert check_page(shown, WIDE)
+
+
+def test_last_write_shows_the_propagation_time_without_earlier_delays() -> None:
+    delayed = change(
+        state="published", created_wall=WALL - 21, applied_wall=WALL - 1, published_wall=WALL - 0.75
+    )
+    line = last_write([serializers.change_message(delayed)], lambda _: "1s")
+    assert text_of(line) == "1s ago: www.example.org A, published 0.25 s later"
+
+
+def test_headline_gives_the_reason_for_unknown_health_if_the_names_share_one() -> None:
+    why = "both addresses are up, but count as healthy only after 3 s (up-after)"
+    shown = status(SCENES["well"].status)
+    waiting = {"name": "a.org", "state": "unknown", "sentence": why, "frozen": None}
+    shown["loadbalancers"]["unknown"], shown["troubled"] = 1, [waiting]
+    assert headline(shown) == ("UNVERIFIED", "warn", f"For a.org, {why}.")
+    shown["loadbalancers"]["unknown"] = 2
+    assert headline(shown).detail == "2 names are not known to be healthy; see below."
+    shown["troubled"].append(waiting | {"name": "b.org"})
+    assert headline(shown).detail == f"For each of 2 names, {why}."
+
+
+def test_health_event_names_its_load_balancer() -> None:
+    message = "tcp://192.0.2.1:80: health check passed"
+    event = {"at": AT, "kind": "verdict", "message": message, "lb": "www.example.org"}
+    assert event_line(event, AT, WIDE).endswith(f"  www.example.org endpoint {message}")

@@ -52,6 +52,39 @@ def test_output_shows_the_selected_items_in_order(
     assert places == sorted(places), text
 
 
+@pytest.mark.parametrize("verb", ["why", "endpoints"])
+def test_partial_match_is_reported(verb: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([verb, "pi.example.org"]) == 0
+    assert capsys.readouterr().err == (
+        "dnslbctl: showing api.example.org, a partial match for pi.example.org\n"
+    )
+    assert main([verb, "API.example.org."]) == 0
+    assert capsys.readouterr().err == ""
+
+
+def test_partial_match_does_not_change_json_output(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--json", "why", "api.example.org"]) == 0
+    exact = capsys.readouterr()
+    assert main(["--json", "why", "pi.example.org"]) == 0
+    assert capsys.readouterr() == exact
+
+
+@pytest.mark.parametrize(
+    ("typed", "ending"),
+    [
+        ("nope.example.org", "see dnslbctl endpoints"),
+        ("apo.example.org", "did you mean api.example.org?"),
+        ("www.exmaple.org", "did you mean www.example.org?"),
+        ("www.example.com", "did you mean www.example.org?"),
+    ],
+)
+def test_shared_zone_alone_does_not_make_a_name_a_suggestion(
+    typed: str, ending: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["why", typed]) == 1
+    assert capsys.readouterr().err.endswith(f"{ending}\n")
+
+
 def test_top_renders_only_the_first_rows_and_keeps_the_page_length() -> None:
     view = endpoints(CommandSession(Invocation("endpoints", [], {"--sort": "state"})))
     page, seen = [*view.page()], [*view.top(2)]
