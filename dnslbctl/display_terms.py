@@ -44,7 +44,7 @@ _TREATED_AS = {"living": "up", "dead": "down", "unknown": "unknown"}
 RULE_LABELS = {
     "verdict": "publish the healthy addresses",
     "min-published": "keep extra addresses to satisfy min-published",
-    "recovery": "grace period after a total outage",
+    "recovery": "keep failed addresses while they recover from a total outage",
     "replacement": "keep old addresses until their replacements' health is known",
     "unknown": "health is unknown, so keep the current records",
     "keep": "no endpoint is healthy, so keep the records as a last resort",

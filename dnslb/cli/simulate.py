@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from dnslb.api.legacy_text import split_change_reason
 from dnslb.cli.arguments import parse_arguments
 from dnslb.cli.help_pages import SIMULATE
 from dnslb.cli.options import DOWN
 from dnslb.cli.provider_access import load_command_config
 from dnslb.cli.replay import existing_journal
-from dnslb.decide.explanations import plural
+from dnslb.decide.explanations import join_limited, plural
 from dnslb.errors import DnslbError
 from dnslb.journal.failover_time import (
     DetectionTime,
@@ -21,6 +22,7 @@ from dnslb.journal.failover_time import (
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import translate_read_errors
 from dnslb.journal.what_if_outage import SimulatedOutage, simulate_outage
+from dnslb.model.records import Change
 from dnslb.net.clock import wall_s
 
 USAGE = SIMULATE.usage
@@ -60,11 +62,27 @@ def _result_rows(
 ) -> Iterator[tuple[str, str]]:
     for made, decided_s in zip(outage.changes, outage.decided_s, strict=True):
         span = _total_failover_time(outage.noticing, decided_s, written)
-        yield f"after {span}", f"{made.change.key}: {made.change.reason}"
+        yield f"after {span}", _describe_change(made.change)
     for held in outage.held:
         yield "held for approval", f"{held.key}: {held.reason}"
     for row in outage.alerts:
         yield f"{row.severity} alert", row.sentence
+
+
+def _describe_change(change: Change) -> str:
+    """Describe a simulated change, e.g. ``192.0.2.1 would be withdrawn from NAME A; WHY``."""
+    before = change.before.values if change.before else ()
+    after = change.after.values if change.after else ()
+    withdrawn, added = [a for a in before if a not in after], [a for a in after if a not in before]
+    if withdrawn and added:
+        what = f"{join_limited(withdrawn)} would be replaced by {join_limited(added)} in"
+    elif withdrawn:
+        what = f"{join_limited(withdrawn)} would be withdrawn from"
+    elif added:
+        what = f"{join_limited(added)} would be added to"
+    else:
+        return f"{change.key}: {change.reason}"
+    return f"{what} {change.key}; {split_change_reason(change.reason)[1]}"
 
 
 def _total_failover_time(

@@ -201,6 +201,8 @@ class PreviewBuilder:
             follow = f"clients may use the cached address for {one.view.ttl} s (TTL)"
             if zone is not None and one.view.name in zone.proxied:
                 follow = "the name is proxied, so clients do not wait for a TTL"
+            if one.view.rule in ("keep", "all"):
+                self._add_effect("it is in DNS as a last resort, which the drain overrides")
             self._add_effect(f"withdrawn from DNS immediately; {follow}")
             self._warn_priority_failover(one)
 
@@ -431,9 +433,7 @@ class PreviewBuilder:
         elif kind == "drop":
             records = "these records" if len(held) > 1 else "this record"
             self._add_effect(f"DNS stays as it is for {records}")
-            self._add_effect(
-                "the rejection ends if an endpoint recovers or the proposed change differs"
-            )
+            self._add_effect("dnslb asks for approval again if the proposed change differs")
         else:
             self._approve(held)
             if gone:

@@ -38,6 +38,8 @@ from dnslbctl.pages.members import quorum_summary
 if TYPE_CHECKING:
     from dnslb.api import messages
 
+_BANNER_LENGTH_MAX = 77
+"""What fits in the banner of an 80-column console, besides its padding and a full stop."""
 _KINDS_WITH_NEXT_STEP = frozenset({OUTAGE, "not-published", "raft-waiting"})
 """Kinds of informational alerts that are shown in full, with their next step."""
 _SHOWN_ELSEWHERE = _KINDS_WITH_NEXT_STEP | {
@@ -134,7 +136,7 @@ def describe_failed_addresses(dead: messages.DeadInDns, age: str, *, brief: bool
     """Describe how many failed addresses DNS returns, and for which names.
 
     `age` is the formatted time since the first of them failed. `brief` is for the console's
-    banner, which should fit on one line.
+    banner, which omits the age of several addresses rather than take a second line.
     """
     named = [one["name"] for one in dead["of"][:NAMES_TOLD_MAX]]
     if more := dead["names"] - len(named):
@@ -144,9 +146,9 @@ def describe_failed_addresses(dead: messages.DeadInDns, age: str, *, brief: bool
     if dead["addresses"] == 1:
         address = record_value(dead["of"][0]["addresses"][0])
         return f"{address} has been down for {age} but is {where}"
-    if brief:
-        return f"{dead['addresses']:,} failed addresses {where} (max {age})"
-    return f"{dead['addresses']:,} failed addresses are {where}; the first failed {age} ago"
+    text = f"{dead['addresses']:,} failed addresses are {where}"
+    dated = f"{text}; the first failed {age} ago"
+    return text if brief and len(dated) > _BANNER_LENGTH_MAX else dated
 
 
 def _site(site: messages.Site, status: messages.Status) -> Cell:

@@ -230,7 +230,7 @@ def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> 
     daemon.shown.show(replace(CROWD, loadbalancers=lbs, gate="no full round yet"))
 
     async def hand(hands: Hands) -> None:
-        told = "3 failed addresses in DNS for shop.example.org and api.example.org (max 11m)"
+        told = "3 failed addresses are in DNS for shop.example.org and api.example.org."
         await hands.until_shown(told, "no full round yet")
         just_died = replace(shop, down_since={"198.51.100.11": WALL - 2})
         daemon.shown.show(replace(CROWD, loadbalancers={shop.name: just_died}))

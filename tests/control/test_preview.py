@@ -116,6 +116,13 @@ def test_address_is_healthy_only_if_all_its_monitors_are_up() -> None:
     assert told["forbids"]
 
 
+def test_drain_preview_mentions_that_the_address_is_a_last_resort() -> None:
+    down = lb("web", at("", 1, "down", published=True), at("", 2, "down", published=True))
+    view = replace(down, rule="keep", desired=("192.0.2.1", "192.0.2.2"))
+    effects = [one["text"] for one in preview(picture(view), *on("drain", "web 1"))["effects"]]
+    assert "it is in DNS as a last resort, which the drain overrides" in effects
+
+
 def test_approve_preview_rejects_endpoint_as_subject() -> None:
     """That it waits to return is known of names and sites alone."""
     with pytest.raises(InvalidValue, match="the id of a held change, a name or a site"):

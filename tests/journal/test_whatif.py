@@ -100,11 +100,11 @@ def test_missing_journal_is_reported_with_its_directory(run, tmp_path) -> None:
 def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:
     code, text = run(simulate, "--down", "192.0.2.11")
     assert code == 2
-    assert "after 0.05 to 2.05 s  w1.example.org A: withdraws 192.0.2.11: 2 of 3" in text
+    assert "after 0.05 to 2.05 s  192.0.2.11 would be withdrawn from w1.example.org A; 2" in text
     assert "held" not in text
     many = [word for name in NAMES for a in addresses(name)[:2] for word in ("--down", a)]
     code, text = run(simulate, *many)
-    assert text.count("withdraws") == 3
+    assert text.count("would be withdrawn") == 3
     assert text.count("\nheld for approval  ") == 1
 
 
