@@ -6,17 +6,21 @@ rebuilt only when it changes.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
+from functools import partial
 from itertools import chain, islice
+from types import MappingProxyType
 
 from dnslb.decide.alerts import readiness, wording
 from dnslb.decide.alerts.outage_grouping import OutageGrouper
+from dnslb.decide.balancer import find_pause
 from dnslb.decide.change_status_tracker import ChangeHistory
 from dnslb.decide.zones.failure_backoff import FailureStreak
 from dnslb.decide.zones.work_queues import DueTimes
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
+from dnslb.model.operator_commands import Pause
 from dnslb.model.status import LoadBalancerView, StatusAlert, alert_sort_key
 
 _ALERTS_PER_KIND_MAX = 100
@@ -34,6 +38,8 @@ class AlertList:
         self._zones = _AlertIndex()
         self._failing_zones: dict[str, dict[str, FailureStreak]] = {}
         """The failing zones of each provider, with the oldest failure first."""
+        self._unwritable_zones: set[str] = set()
+        """The zones with a failure that affects all their names."""
         self._outage_grouper = OutageGrouper()
         self._readiness_alerts = readiness.ReadinessAlerts()
         self._held_alerts_basis: object = None
@@ -81,6 +87,10 @@ class AlertList:
                 failing.pop(name, None)
         if trouble is not None:
             self._failing_zones.setdefault(provider.name, {})[name] = trouble
+        is_unwritable = zone is not None and trouble is not None and not zone.refused_names
+        if is_unwritable != (name in self._unwritable_zones):
+            self._unwritable_zones ^= {name}
+            self._outages_basis = None
         rows: list[StatusAlert] = []
         if zone is not None:
             rows += wording.zone_failure_alerts(zone, provider.name, now)
@@ -99,6 +109,7 @@ class AlertList:
         settings: Settings,
         now: Now,
         *,
+        pauses: Mapping[str, Pause] = MappingProxyType({}),
         waits_for_agents: bool,
         is_starting: bool = False,
     ) -> tuple[StatusAlert, ...]:
@@ -130,13 +141,23 @@ class AlertList:
         ]
         # Regroup the alerts by outage only if an input has changed. Grouping is expensive, and
         # thousands of DNS changes may await approval for hours.
-        basis = (self._outage_grouper.revision, history.revision, settings.guard, rows)
+        basis = (self._outage_grouper.revision, history.revision, settings.guard, pauses, rows)
         if basis != self._outages_basis:
             self._outages_basis = basis
             self._with_outages = self._outage_grouper.add_outage_alerts(
-                rows, history.held, settings
+                rows, history.held, settings, partial(self._why_not_updated, pauses, settings)
             )
         return self._with_start_times(self._with_outages, now)
+
+    def _why_not_updated(
+        self, pauses: Mapping[str, Pause], settings: Settings, view: LoadBalancerView
+    ) -> str:
+        """Return why a load balancer's records cannot be updated now, or "" if they can."""
+        if view.zone is None:
+            return ""
+        if find_pause(pauses, view.zone, view.name, settings.provider_of(view.zone).name):
+            return "DNS updates are paused"
+        return "dnslb cannot update the zone" if view.zone in self._unwritable_zones else ""
 
     def _held_change_alerts(self, history: ChangeHistory, settings: Settings) -> list[StatusAlert]:
         """Return the alerts for held changes, cached until the history or settings change."""

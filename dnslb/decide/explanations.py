@@ -12,6 +12,7 @@ from sys import intern
 
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.health import Verdict
+from dnslb.model.monitor import DEFAULT_PATH, HTTP_PROTOCOLS
 from dnslb.model.names import is_ip_address
 from dnslb.model.operator_commands import Cordon, Override, Pause
 from dnslb.model.records import ServerLag, serial_distance
@@ -23,6 +24,8 @@ _RCODE_KEY_REFUSED = "KEY REFUSED"
 _RCODE_TRUNCATED = "TRUNCATED"
 """The `ServerLag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
 _ADDRESSES_SHOWN = 3
+_BAD_RESPONSES = frozenset({"status", "external-redirect", "no-match", "default-page"})
+"""The kinds of failed HTTP checks that may depend on the requested path."""
 OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The past participle for each kind of override."""
 NO_MAJORITY = "health is unknown, because"
@@ -46,7 +49,7 @@ def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
         return intern(f"{seen.ups} of {total} agents report up")
     if seen.state == "down":
         text = f"{seen.downs} of {total} agents report down" if total > 1 else "health check failed"
-        message = str(vote_details.why_down(index) or "")
+        message = _describe_failure(vote_details, index)
         if "(" in message:  # Avoid nested parentheses.
             return f"{text}: {message}"
         return f"{text} ({message})" if message else text
@@ -58,6 +61,21 @@ def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
         f"{NO_MAJORITY} the {total} agents have no majority "
         f"({seen.ups} up, {seen.downs} down, {seen.unknowns} unknown)"
     )
+
+
+def _describe_failure(vote_details: VoteDetails, index: int) -> str:
+    """Return why a check failed, with the requested path if the endpoint's URL does not show it."""
+    if (reason := vote_details.why_down(index)) is None:
+        return ""
+    # An agent adds its diagnosis, which names the path, only some time after the first failure.
+    is_explained = reason.detail or reason.redirected_to
+    if is_explained or reason.kind not in _BAD_RESPONSES:
+        return str(reason)
+    monitor = vote_details.monitors.monitors[index]
+    if monitor.path or monitor.protocol not in HTTP_PROTOCOLS:
+        return str(reason)
+    link = " for the default path" if reason.kind == "status" else "; dnslb requested"
+    return f"{reason}{link} {DEFAULT_PATH}"
 
 
 def describe_endpoint(
@@ -109,12 +127,13 @@ def describe_override_briefly(override: Override, *, ended: bool = False) -> str
     """Describe an override without its expiry, to explain a DNS change.
 
     If ``ended`` is true, the text says that the override no longer applies. It then omits the
-    reason, which would read as the reason for ending it.
+    operator and the reason, which would read as who ended it and why.
     """
     text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}"
     if ended:
-        node = f" (node {override.node})" if isinstance(override, Cordon) else ""
-        return f"no longer {text}{node}"
+        if isinstance(override, Cordon):
+            return f"no longer {text} (node {override.node})"
+        return f"no longer {OVERRIDE_PARTICIPLES[override.kind]}"
     reason = override.reason
     if len(reason) > _REASON_LENGTH_MAX:
         reason = f"{reason[: _REASON_LENGTH_MAX - 1]}…"
@@ -180,7 +199,7 @@ NOT_CHECKED = "not checked yet"
 
 
 def with_current_health(reason: str, planned: int, current: int, total: int) -> str:
-    """Mark the count of healthy addresses in a change's reason as outdated, if it is.
+    """Bring the count of healthy addresses in a change's reason up to date.
 
     ``planned`` of the ``total`` addresses were healthy when the change was planned, and ``current``
     are healthy now. A reason that has no count is returned unchanged.
@@ -189,7 +208,10 @@ def with_current_health(reason: str, planned: int, current: int, total: int) -> 
         return reason
     count = f" {planned} of {total} addresses healthy"
     reason = re.sub(rf", \d+ {NOT_CHECKED}", "", reason)  # This count may be outdated too.
-    return reason.replace(count, f"{count} when planned (now {current})", 1)
+    if reason.endswith(count):
+        return f"{reason.removesuffix(count)} {current} of {total} addresses healthy"
+    # The rest of the reason follows from the old count, so that count has to stay.
+    return reason.replace(count, f"{count} before the write (now {current})", 1)
 
 
 TEST_WRITE_DONE = (

@@ -153,9 +153,9 @@ def _describe_limit(limit: Limit | None) -> str:
     """Name the withdrawal limit, with its numbers unless the hold predates this leader."""
     if limit is None:
         return "withdrawal limit"
-    of = "all addresses" if limit.is_global else "this name's addresses"
+    key = "max-withdraw-total" if limit.is_global else "max-withdraw"
     per = "minute" if limit.window_s == 60 else f"{limit.window_s:g} s"
-    return f"withdrawal limit ({limit.share * 100:g}% of {of} per {per})"
+    return f"withdrawal limit ({key} = {limit.share * 100:g}% per {per})"
 
 
 def held_for_failback(

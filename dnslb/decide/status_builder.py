@@ -157,6 +157,7 @@ class StatusBuilder:
                 self._writer.history,
                 settings,
                 now,
+                pauses=operator.pauses,
                 waits_for_agents=bool(self._restarting),
                 is_starting=not has_started,
             ),

@@ -9,10 +9,12 @@ import pytest
 from dnslb.decide.alerts.outage_grouping import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.records import Failure
 from dnslb.model.status import StatusAlert
 from tests.decide.world import World, balancer, settings
 
 WWW, API = "www.example.org", "api.example.org"
+FIRST_THREE = "lb0.example.org, lb1.example.org, lb2.example.org"
 
 
 def living(*lbs: LoadBalancer, **options: object) -> World:
@@ -60,7 +62,7 @@ def told(world: World) -> list[str]:
                 "1 of 4 endpoints healthy"
             ),
         ),
-        ({}, 4, f"{WWW} is down: 4 of 4 endpoints failed but are still in DNS as a last resort"),
+        ({}, 4, f"{WWW} is down: all 4 endpoints failed but are still in DNS as a last resort"),
         (
             {"min_published": 2},
             3,
@@ -122,7 +124,7 @@ def test_outage_alert_names_the_published_fallback_address() -> None:
     die(world, "192.0.2.1", "192.0.2.2")
     (sentence,) = told(world)
     assert sentence == (
-        "www.example.org is down: 2 of 2 endpoints failed and were withdrawn from DNS; "
+        "www.example.org is down: both endpoints failed and were withdrawn from DNS; "
         "DNS now has 203.0.113.9"
     )
 
@@ -134,14 +136,19 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     held = world.held()
     assert outage.severity == "critical"
     assert outage.sentence == (
-        "26 of 40 endpoints failed; 20 were withdrawn from DNS and 6 withdrawals are held for "
-        "approval (limit 50% per minute)"
+        "26 of 40 endpoints failed; 6 withdrawals are held for approval (withdrawal limit "
+        f"exceeded). This affects {FIRST_THREE} and 6 other names"
     )
     assert f" run dnslbctl approve {' '.join(held)}, " in outage.next
     assert [row for row in world.status.attention if row.part_of is None] == [outage]
     assert {row.part_of for row in world.status.attention} == {None, outage.subject}
     assert world.command("approve", *held).ok
-    assert told(world) == ["26 of 40 endpoints failed and were withdrawn from DNS"]
+    assert told(world) == [
+        (
+            f"26 of 40 endpoints failed and were withdrawn from DNS. This affects {FIRST_THREE} "
+            "and 6 other names"
+        )
+    ]
     assert outages(world)[0].severity == "info"
 
 
@@ -151,10 +158,10 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     (sentence,) = told(world)
     assert sentence == (
         "lb0.example.org, lb1.example.org and lb2.example.org are down: "
-        "12 of 12 endpoints failed but are still in DNS as a last resort"
+        "all 12 endpoints failed but are still in DNS as a last resort"
     )
     die(world, *[f"192.0.3.{j}" for j in range(4)])
-    assert ", lb2.example.org and 1 other name are down: 16 of 16 " in told(world)[0]
+    assert ", lb2.example.org and 1 other name are down: all 16 endpoints " in told(world)[0]
 
 
 def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
@@ -162,9 +169,65 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     die(world, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
     (sentence,) = told(world)
     assert sentence == (
-        "lb0.example.org is down; across 2 names, 5 of 8 endpoints failed; 1 was withdrawn from "
-        "DNS and 4 are kept in DNS as a last resort"
+        "lb0.example.org is down: all 4 endpoints failed but are still in DNS as a last resort. "
+        "In lb1.example.org, 192.0.1.1 failed and was withdrawn from DNS"
     )
+    die(world, "192.0.2.1", "192.0.3.1")
+    assert told(world) == [
+        (
+            "lb0.example.org is down, and more names are affected. In total, 7 of 40 endpoints "
+            "failed; 4 of them are still in DNS as a last resort"
+        )
+    ]
+
+
+def test_outage_of_a_few_names_has_one_sentence_for_each() -> None:
+    world = farm()
+    die(world, "192.0.0.1", "192.0.1.1", "192.0.1.2")
+    assert told(world) == [
+        (
+            "in lb0.example.org, 192.0.0.1 failed and was withdrawn from DNS. "
+            "In lb1.example.org, 2 of 4 endpoints failed and were withdrawn from DNS"
+        )
+    ]
+
+
+def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
+    world = living(*(balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(10)))
+    die(world, "192.0.2.1")
+    assert told(world) == [
+        (
+            "10 of 20 endpoints (all at 192.0.2.1) failed and were withdrawn from DNS. This "
+            f"affects {FIRST_THREE} and 7 other names"
+        )
+    ]
+
+
+def test_outage_alert_names_a_pause_only_while_it_delays_the_withdrawal() -> None:
+    world = living(balancer(WWW, "192.0.2.1", "192.0.2.2"))
+    assert world.command("pause").ok
+    die(world, "192.0.2.1")
+    failed, rest = f"192.0.2.1 in {WWW} failed but is still in DNS", "; 1 of 2 endpoints healthy"
+    assert told(world) == [f"{failed}, because DNS updates are paused{rest}"]
+    world.slow = True
+    assert world.command("resume").ok
+    assert told(world) == [failed + rest]
+
+
+def test_pause_is_not_blamed_for_an_address_that_would_stay_anyway() -> None:
+    world = living(balancer(WWW, "192.0.2.1", "192.0.2.2"))
+    assert world.command("pause").ok
+    world.vote_all({"192.0.2.1": "down", "192.0.2.2": "unknown"})
+    (sentence,) = told(world)
+    assert "still in DNS;" in sentence
+
+
+def test_outage_alert_names_a_failing_zone_that_delays_the_withdrawal() -> None:
+    world = living(balancer(WWW, "192.0.2.1", "192.0.2.2"))
+    world.refuse_writes(Failure("temporary", "connection refused"))
+    die(world, "192.0.2.1")
+    (sentence,) = told(world)
+    assert "still in DNS, because dnslb cannot update the zone;" in sentence
 
 
 def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
@@ -172,8 +235,8 @@ def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
     die(world, "192.0.2.1")
     (row,) = outages(world)
     assert row.sentence == (
-        f"{WWW} is down: 192.0.2.1 failed; it was withdrawn from {API}, and is kept in {WWW} as a "
-        "last resort"
+        f"{WWW} is down: 192.0.2.1 failed but is still in DNS as a last resort. "
+        f"In {API}, 192.0.2.1 failed and was withdrawn from DNS"
     )
     assert row.facts is not None
     assert row.facts.names == (WWW, API)
@@ -185,12 +248,20 @@ def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
         die(world, f"192.0.{i}.1")
         world.wait(OUTAGE_GAP_S / 2)
     (row,) = outages(world)
-    assert "5 of 40 endpoints failed within 20 s" in row.sentence
+    assert "5 of 40 endpoints failed" in row.sentence
     world.vote_all({"192.0.0.1": "up"})
     world.wait(10)
     (later,) = outages(world)
-    assert later.sentence == "4 of 40 endpoints failed within 20 s and were withdrawn from DNS"
+    assert later.sentence.startswith("4 of 40 endpoints failed and were withdrawn from DNS")
     assert later[:4] == row[:4]
+
+
+def test_outage_of_one_name_states_how_long_the_failures_took() -> None:
+    world = farm(each=10)
+    for i in range(5):
+        die(world, f"192.0.0.{i}")
+        world.wait(OUTAGE_GAP_S / 2)
+    assert told(world)[0].startswith("5 of 10 endpoints in lb0.example.org failed within 20 s and")
 
 
 def test_failure_after_the_grouping_window_is_a_separate_outage() -> None:
@@ -253,9 +324,11 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
 
     world = living(named(WWW), named(API))
     die(world, "192.0.2.1")
-    assert told(world) == [f"192.0.2.1 failed; it was withdrawn from {API} and {WWW}"]
+    assert told(world) == [f"192.0.2.1 in {API} and {WWW} failed and was withdrawn from DNS"]
     die(world, "192.0.2.2")
-    assert told(world) == ["4 of 6 endpoints (all at site fra) failed and were withdrawn from DNS"]
+    assert told(world) == [
+        f"4 of 6 endpoints in {API} and {WWW} (all at site fra) failed and were withdrawn from DNS"
+    ]
     assert {row.kind for row in world.status.attention if row.part_of} == {"degraded", "site-down"}
 
 

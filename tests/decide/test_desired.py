@@ -122,6 +122,14 @@ def test_unchecked_address_is_counted_separately() -> None:
     assert decided.sentence == "1 of 2 addresses healthy, 1 not checked yet"
 
 
+def test_kept_address_is_named_if_it_is_not_the_one_that_is_down() -> None:
+    decided = choose_addresses(Policy(), [candidate(A, "dead", "out")], [B])
+    assert decided.sentence == (
+        f"the only address is down, so DNS keeps {B}, which is not among the endpoints "
+        "(when-all-down = keep)"
+    )
+
+
 def test_restored_address_is_not_described_as_kept() -> None:
     down = [candidate(A, "dead"), candidate(B, "dead")]
     decided = choose_addresses(Policy(), down, [A, B], AddressHistory(lost={A: 5.0}))

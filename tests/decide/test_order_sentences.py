@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dnslb.decide import explanations
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.operator_commands import Override
 from tests.decide.world import World, balancer, endpoint, settings
 
@@ -23,14 +26,14 @@ def last(world: World) -> str:
     return texts[-1].removeprefix(f"{WWW} A: ")
 
 
-def test_change_reason_names_the_user_when_force_up_is_set_and_cleared() -> None:
+def test_change_reason_names_a_force_up_when_it_is_set_and_cleared() -> None:
     world = opened()
     world.vote_all({A: "down"})
     assert last(world) == f"withdraws {A}: 2 of 3 addresses healthy"
     assert world.command("force-up", A).ok
     assert last(world) == f'adds {A}: forced up by kim (reason "test"); 3 of 3 addresses healthy'
     assert world.command("clear", A).ok
-    assert last(world) == f"withdraws {A}: no longer forced up by kim; 2 of 3 addresses healthy"
+    assert last(world) == f"withdraws {A}: no longer forced up; 2 of 3 addresses healthy"
 
 
 def test_recovery_after_a_cleared_override_is_not_attributed_to_the_override() -> None:
@@ -67,14 +70,54 @@ def test_failover_to_a_standby_is_not_attributed_to_its_cleared_drain() -> None:
     assert last(world).startswith(f"adds {B}, withdraws {A}: 1 of 2 addresses healthy")
 
 
-def test_health_count_that_changed_during_the_write_is_marked_as_outdated() -> None:
+def test_health_count_that_changed_during_the_write_is_brought_up_to_date() -> None:
     world = opened()
     world.slow = True
     world.vote_all({A: "down"})
     world.vote_all({A: "down", B: "down"})
     world.finish_writes()
-    text = f"{WWW} A: withdraws {A}: 2 of 3 addresses healthy when planned (now 1)"
+    text = f"{WWW} A: withdraws {A}: 1 of 3 addresses healthy"
     assert ("applied", text) in world.log
+
+
+def test_outdated_health_count_stays_if_the_reason_follows_from_it() -> None:
+    reason = "adds A: 0 of 2 addresses healthy, so the fallback is published"
+    assert explanations.with_current_health(reason, 0, 1, 2) == (
+        "adds A: 0 of 2 addresses healthy before the write (now 1), so the fallback is published"
+    )
+
+
+@pytest.mark.parametrize(
+    ("path", "reason", "text"),
+    [
+        ("", Reason("status", status=404), "HTTP 404 for the default path /healthz"),
+        ("/up", Reason("status", status=404), "HTTP 404"),
+        ("", Reason("refused"), "connection refused"),
+        (
+            "",
+            Reason("status", " for the default path /healthz", 404),
+            "HTTP 404 for the default path /healthz",
+        ),
+        (
+            "",
+            Reason("status", status=404, redirected_to="/login"),
+            "redirected to /login: HTTP 404",
+        ),
+        (
+            "",
+            Reason("default-page"),
+            "the response is the web server's default page; dnslb requested /healthz",
+        ),
+    ],
+)
+def test_failed_check_is_logged_with_the_default_path(path: str, reason: Reason, text: str) -> None:
+    url = f"http://{A}:80{path}"
+    world = World(settings(balancer(WWW, url))).start()
+    for agent in world.settings.agents:
+        world.vote(agent, "down", reasons={0: reason})
+    logged = [line for kind, line in world.log if kind == "verdict"]
+    assert logged[-1].startswith(f"{url}: ")
+    assert logged[-1].endswith(f" ({text})")
 
 
 def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:

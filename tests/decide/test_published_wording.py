@@ -31,7 +31,7 @@ def test_outage_alert_reports_rejected_withdrawals() -> None:
     for id_ in list(world.held()):
         world.command("drop", id_)
     (sentence,) = told(world)
-    assert sentence.endswith("withdrawals were rejected by an operator")
+    assert "; 6 withdrawals were rejected by an operator. " in sentence
 
 
 def test_outage_alert_reports_a_flapping_address() -> None:
@@ -52,13 +52,16 @@ def test_unknown_health_raises_no_alert_during_a_normal_start() -> None:
     assert "unknown" in world.kinds()
 
 
-def test_address_that_several_names_never_published_is_counted_as_endpoints() -> None:
+def test_address_that_several_names_never_published_is_reported_with_the_names() -> None:
     lbs = [balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(2)]
     world = World(settings(*lbs)).start()
     world.vote_all({"192.0.2.1": "down", "192.0.2.2": "up"})
     world.wait(5)
     assert told(world) == [
-        "2 of 4 endpoints (all at 192.0.2.1) were down when first checked and are not in DNS"
+        (
+            "192.0.2.1 in lb0.example.org and lb1.example.org was down when first checked and is "
+            "not in DNS"
+        )
     ]
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from bisect import bisect, insort
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from heapq import nsmallest
 from itertools import chain, count, islice
@@ -40,7 +40,7 @@ OUTAGE_SPAN_S_MAX = 60.0
 _APPROVE_IDS_MAX = 100
 """The maximum number of change ids that one ``dnslbctl approve`` command accepts."""
 _NAMES_SHOWN_MAX = 3
-"""The maximum number of load balancers that one clause of an outage alert lists by name."""
+"""The maximum number of load balancers that an outage alert lists or describes one by one."""
 _OUTAGE_ALERTS_MAX = 100
 """The maximum number of outages that get a summary alert, newest first.
 
@@ -69,11 +69,14 @@ _WHY_PUBLISHED: Mapping[str, str] = {
     "published": "",
     "all-down": " as a last resort",
     "min-published": " to satisfy min-published",
-    "recovery": " for a grace period after a total outage",
+    "recovery": " to avoid overloading the first server that recovered",
 }
 """The statuses of addresses that are still in DNS, each with the phrase that explains it."""
 _STATUS_ORDER = ("withdrawn", "held", "rejected", *_WHY_PUBLISHED, "absent", "unknown")
 """The order in which an outage alert reports the DNS statuses."""
+
+Blocker = Callable[[LoadBalancerView], str]
+"""Returns why a load balancer's records cannot be updated now, as a clause; "" if they can."""
 
 
 class _FailedAddress(NamedTuple):
@@ -134,14 +137,12 @@ class _Outage:
     def endpoints(self) -> int:
         return sum(self.fates.values())
 
-    @property
-    def is_of_one_address(self) -> bool:
-        """Whether the alert describes a single address rather than counting endpoints.
-
-        An address that several names never published may be healthy in names with other checks.
-        """
-        is_unused = len(self.names) > 1 and self.fates.keys() == {"absent"}
-        return len(self.addresses) == 1 and not is_unused
+    def restricted_to(self, names: Iterable[str]) -> _Outage:
+        """Return a copy that has only the failed addresses of the load balancers ``names``."""
+        part = _Outage(self.subject, self.first_mono, self.newest_mono)
+        for name in names:
+            part.put(name, self.names[name], down=name in self.down)
+        return part
 
     def covers_time(self, mono: float) -> bool:
         """Return whether a failure at time ``mono`` is close enough to belong to this outage."""
@@ -159,14 +160,14 @@ def _add_count(counts: dict[str, int], key: str, number: int) -> None:
 
 @dataclass(slots=True)
 class _HeldWithdrawals:
-    """The held withdrawals of one outage: change ids, load balancers and endpoint count."""
+    """The withdrawals of one outage that the withdrawal limit holds."""
 
     ids: list[str] = field(default_factory=list)
-    names: set[str] = field(default_factory=set)
-    endpoints: int = 0
-    rejected_names: set[str] = field(default_factory=set)
-    """The load balancers whose withdrawal an operator rejected; the fields above omit them."""
-    rejected_endpoints: int = 0
+    """The ids of the changes that await approval."""
+    held: Counter[str] = field(default_factory=Counter)
+    """For each load balancer, the number of endpoints whose withdrawal awaits approval."""
+    rejected: Counter[str] = field(default_factory=Counter)
+    """For each load balancer, the number of endpoints whose withdrawal an operator rejected."""
 
 
 _NOTHING_HELD = _HeldWithdrawals()
@@ -238,7 +239,11 @@ class OutageGrouper:
     # ------------------------------------------------------------------------------ what is told
 
     def add_outage_alerts(
-        self, rows: Iterable[StatusAlert], held: Mapping[str, HeldChange], settings: Settings
+        self,
+        rows: Iterable[StatusAlert],
+        held: Mapping[str, HeldChange],
+        settings: Settings,
+        blocker: Blocker,
     ) -> list[StatusAlert]:
         """Return the alerts in ``rows``, preceded by one alert for each of the newest outages.
 
@@ -247,7 +252,7 @@ class OutageGrouper:
         """
         waiting = self._held_by_outage(held.values())
         outages = [
-            self._build_alert(outage, waiting.get(outage, _NOTHING_HELD), settings)
+            self._build_alert(outage, waiting.get(outage, _NOTHING_HELD), settings, blocker)
             for outage in islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)
         ]
         severities: dict[str, Severity] = {one.subject: "info" for one in outages}
@@ -299,75 +304,168 @@ class OutageGrouper:
             for one in [dead[a] for a in question.addresses if a in dead]:
                 ours = waiting.setdefault(one.outage, _HeldWithdrawals())
                 if question.dropped_by is not None:
-                    ours.rejected_names.add(question.lb)
-                    ours.rejected_endpoints += one.endpoints
+                    ours.rejected[question.lb] += one.endpoints
                     continue
                 if not ours.ids or ours.ids[-1] != question.id:
                     ours.ids.append(question.id)
-                ours.names.add(question.lb)
-                ours.endpoints += one.endpoints
+                ours.held[question.lb] += one.endpoints
         return waiting
 
     def _build_alert(
-        self, outage: _Outage, waiting: _HeldWithdrawals, settings: Settings
+        self, outage: _Outage, waiting: _HeldWithdrawals, settings: Settings, blocker: Blocker
     ) -> StatusAlert:
         """Build an outage's alert, key facts first because narrow terminals truncate it."""
-        name, down = next(iter(outage.names)), [*outage.down]
-        view, limit = self._views[name], _describe_limit(waiting, settings)
-        sentence = self._describe_failures(outage) + _describe_dns_status(outage, waiting, limit)
-        if len(outage.names) > 1:
-            if down:
-                link = ":"
-                if len(down) < len(outage.names) and not outage.is_of_one_address:
-                    link = f"; across {len(outage.names)} names,"
-                verb = explanations.is_or_are(down)
-                sentence = f"{_list_names(down)} {verb} down{link} {sentence}"
-        elif down:
-            sentence = f"{name} is down: {sentence}"
-            if outage.fates.keys().isdisjoint(_WHY_PUBLISHED):
-                sentence += published_suffix(view)
-        elif view.living:
-            sentence += f"; {view.living} of {view.total} endpoints healthy"
+        text = _OutageText(outage, self._views, waiting, blocker)
+        mentioned = _shown_names(outage.down or outage.names)
+        link = ". There is"
+        if len(outage.names) == 1:
+            sentence, link = text.of_one_name(_describe_limit(waiting, settings)), ";"
+        elif len(outage.names) <= _NAMES_SHOWN_MAX:
+            sentence = text.of_few_names()
+            mentioned += sorted(outage.names)
         else:
-            sentence += "; no other endpoint is known to be healthy"
+            sentence = text.of_many_names(self._endpoint_count)
         if halved := [name for name in outage.names if self._views[name].families_lost]:
-            (family,) = self._views[halved[0]].families_lost
-            sentence += f"; no healthy {family} address for {_list_names(halved)}"
-        groups: list[Collection[str]] = [down] if len(outage.names) > 1 else [[name]]
-        if outage.is_of_one_address:
-            groups += _names_by_status(outage, waiting).values()
-        mentioned = chain.from_iterable(map(_shown_names, [*groups, halved]))
+            lost = self._views[halved[0]].families_lost
+            halved = [name for name in halved if self._views[name].families_lost == lost]
+            sentence += f"{link} no healthy {lost[0]} address for {_list_names(halved)}"
         next_step, facts = _next_step(outage, waiting)
-        facts = facts._replace(names=tuple(dict.fromkeys(mentioned)))
+        facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *_shown_names(halved)])))
         return StatusAlert.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
 
-    def _describe_failures(self, outage: _Outage) -> str:
-        """Describe which endpoints failed, e.g. ``12 of 40 endpoints failed within 15 s``."""
-        seen, names = outage.first_mono > -math.inf, len(outage.names)
-        name, total = next(iter(outage.names)), self._endpoint_count
-        where = ""
-        if names == 1:
-            total = self._views[name].total
-            where = "" if outage.down else f" in {name}"
-        elif outage.down:  # The alert starts with the affected names, so count only theirs.
-            total = sum(self._views[one].total for one in outage.names)
-        if outage.is_of_one_address:
-            address = next(iter(outage.addresses))
-            verb = "failed" if seen else "was down when first checked"
-            if names == 1 and _is_flapping(address, self._views[name]):
+
+@dataclass(frozen=True, slots=True)
+class _OutageText:
+    """Words the alert of one outage. The more names it affects, the less is said about each."""
+
+    outage: _Outage
+    views: Mapping[str, LoadBalancerView]
+    waiting: _HeldWithdrawals
+    blocker: Blocker
+
+    def of_one_name(self, limit: str) -> str:
+        """Describe the outage of a single load balancer, with the DNS status of every endpoint."""
+        outage = self.outage
+        (name,) = outage.names
+        view = self.views[name]
+        failed = self._failures(outage, where="" if outage.down else f" in {name}")
+        took_s = outage.newest_mono - outage.first_mono
+        if len(outage.addresses) > 1 and took_s > OUTAGE_GAP_S:
+            failed += f" within {math.ceil(took_s)} s"
+        counts = self._count_by_status(outage)
+        if len(counts) == 1:
+            text = failed + self._status(outage, limit)
+        else:
+            cause = self._cause(outage)
+            text = f"{failed}; " + _join(
+                [_describe_status_of_some(*one, limit, cause) for one in counts.items()]
+            )
+        if outage.down:
+            is_in_dns = not outage.fates.keys().isdisjoint(_WHY_PUBLISHED)
+            return f"{name} is down: {text}{'' if is_in_dns else published_suffix(view)}"
+        if view.living:
+            return f"{text}; {view.living} of {view.total} endpoints healthy"
+        return f"{text}; no other endpoint is known to be healthy"
+
+    def of_few_names(self) -> str:
+        """Give each load balancer a sentence, which those in the same situation share."""
+        outage = self.outage
+        groups: dict[object, list[str]] = {}
+        for name in sorted(outage.names, key=lambda name: (name not in outage.down, name)):
+            own = outage.restricted_to([name])
+            statuses = (*self._count_by_status(own), self._cause(own))
+            addresses = None if own.down else frozenset(own.addresses)
+            groups.setdefault((statuses, addresses), []).append(name)
+        sentences: list[str] = []
+        for names in groups.values():
+            part, listed = outage.restricted_to(names), _list_names(names)
+            head = where = ""
+            if part.down:
+                head = f"{listed} {explanations.is_or_are(names)} down: "
+            elif len(groups) > 1:
+                head = f"{'In' if sentences else 'in'} {listed}, "
+            else:
+                where = f" in {listed}"
+            sentences.append(head + self._failures(part, where=where) + self._status(part))
+        return ". ".join(sentences)
+
+    def of_many_names(self, endpoint_count: int) -> str:
+        """Summarize the outage with totals; ``endpoint_count`` covers all load balancers."""
+        outage, down = self.outage, self.outage.down
+        if len(down) == len(outage.names):
+            return f"{_list_names(down)} are down: {self._failures(outage)}{self._status(outage)}"
+        text = self._failures(outage, total=endpoint_count) + self._status(outage)
+        if not down:
+            return f"{text}. This affects {_list_names(outage.names)}"
+        verb = explanations.is_or_are(down)
+        return f"{_list_names(down)} {verb} down, and more names are affected. In total, {text}"
+
+    def _failures(self, part: _Outage, *, where: str = "", total: int = 0) -> str:
+        """Say which endpoints failed, of ``total`` or else of those of the affected names."""
+        is_seen = part.first_mono > -math.inf
+        address, name = next(iter(part.addresses)), next(iter(part.names))
+        if _is_of_one_address(part):
+            verb = "failed" if is_seen else "was down when first checked"
+            if len(part.names) == 1 and _is_flapping(address, self.views[name]):
                 verb = "failed again soon after recovering"
             return f"{address.removesuffix('.')}{where} {verb}"
-        site = next(iter(outage.sites)) if len(outage.sites) == 1 else ""
-        text = f"{outage.endpoints} of {total} endpoints{where}"
-        if len(outage.addresses) == 1:
-            text += f" (all at {next(iter(outage.addresses)).removesuffix('.')})"
-        elif site:
-            text += f" (all at site {site})"
-        if not seen:
-            return f"{text} were down when first checked"
-        took_s = outage.newest_mono - outage.first_mono
-        within = f" within {math.ceil(took_s)} s" if took_s > OUTAGE_GAP_S else ""
-        return f"{text} failed{within}"
+        total = total or sum(self.views[name].total for name in part.names)
+        some = f"{part.endpoints} of {total}"
+        if part.endpoints == total:
+            some = "both" if total == 2 else f"all {total}"
+        if len(part.addresses) == 1:
+            where += f" (all at {address.removesuffix('.')})"
+        elif len(part.sites) == 1 and (site := next(iter(part.sites))):
+            where += f" (all at site {site})"
+        return f"{some} endpoints{where} {'failed' if is_seen else 'were down when first checked'}"
+
+    def _status(self, part: _Outage, limit: str = " (withdrawal limit exceeded)") -> str:
+        """Return the rest of a sentence about failures, e.g. `` and were withdrawn from DNS``.
+
+        If the endpoints differ in their DNS status, only the most important one is reported.
+        """
+        counts, cause = self._count_by_status(part), self._cause(part)
+        if len(counts) == 1:
+            (status,) = counts
+            return _describe_common_status(status, limit, cause, is_one=_is_of_one_address(part))
+        for status in ("held", "rejected"):
+            if status in counts:
+                return f"; {_describe_status_of_some(status, counts[status], limit, cause)}"
+        if not (in_dns := [status for status in counts if status in _WHY_PUBLISHED]):
+            return "; some may still be in DNS" if "unknown" in counts else " and are not in DNS"
+        number = sum(counts[status] for status in in_dns)
+        why = (_WHY_PUBLISHED[in_dns[0]] or cause) if len(in_dns) == 1 else ""
+        some = f"{'at least ' if 'unknown' in counts else ''}{number} of them"
+        return f"; {some} {'is' if number == 1 else 'are'} still in DNS{why}"
+
+    def _count_by_status(self, part: _Outage) -> dict[str, int]:
+        """Return the number of failed endpoints with each DNS status, in `_STATUS_ORDER`."""
+        counts = Counter(part.fates)
+        for status, by_name in (("held", self.waiting.held), ("rejected", self.waiting.rejected)):
+            counts[status] = sum(number for name, number in by_name.items() if name in part.names)
+            counts["published"] -= counts[status]
+        found = [(status, counts[status]) for status in _STATUS_ORDER if counts[status] > 0]
+        return dict(found[:1] if _is_of_one_address(part) else found)
+
+    def _cause(self, part: _Outage) -> str:
+        """Return why the pending withdrawals wait, if all of them wait for the same reason."""
+        if "published" not in part.fates:
+            return ""
+        shared = ""
+        for name, losses in part.names.items():
+            if pending := {one.address for one in losses if one.fate == "published"}:
+                view = self.views[name]
+                # An address that is still desired would stay in DNS regardless.
+                cause = self.blocker(view) if pending.isdisjoint(view.desired) else ""
+                if not cause or shared not in ("", cause):
+                    return ""
+                shared = cause
+        return f", because {shared}"
+
+
+def _is_of_one_address(part: _Outage) -> bool:
+    """Return whether a sentence is about a single address, rather than a number of endpoints."""
+    return len(part.addresses) == 1 and len(part.names) <= _NAMES_SHOWN_MAX
 
 
 def _is_flapping(address: str, view: LoadBalancerView) -> bool:
@@ -423,41 +521,7 @@ def _dns_status(
     return "published"
 
 
-def _describe_dns_status(outage: _Outage, waiting: _HeldWithdrawals, limit: str) -> str:
-    """Return the rest of an outage's sentence, e.g. `` and were withdrawn from DNS``.
-
-    It counts endpoints or, if a single address failed, lists the names that have this address.
-    """
-    if outage.is_of_one_address:
-        names = _names_by_status(outage, waiting)
-        if len(outage.names) == 1:
-            return _describe_common_status(next(iter(names)), limit, is_one=True)
-        *first, last = (_describe_status_in_names(s, _list_names(names[s]), limit) for s in names)
-        # The comma separates the last clause from the "and" in a list of names.
-        return "; it " + ", ".join([*first, f"and {last}" if first else last])
-    counts, held, rejected = Counter(outage.fates), waiting.endpoints, waiting.rejected_endpoints
-    counts["published"] -= held + rejected
-    counts["held"], counts["rejected"] = held, rejected
-    found = [(status, counts[status]) for status in _STATUS_ORDER if counts[status] > 0]
-    if len(found) == 1:
-        return _describe_common_status(found[0][0], limit, is_one=False)
-    return "; " + _join([_describe_status_of_some(*one, limit) for one in found])
-
-
-def _names_by_status(outage: _Outage, waiting: _HeldWithdrawals) -> dict[str, list[str]]:
-    """Group the load balancers of a single failed address by its DNS status, in `_STATUS_ORDER`."""
-    groups: dict[str, list[str]] = {status: [] for status in _STATUS_ORDER}
-    for name, losses in outage.names.items():
-        if name in waiting.names:
-            groups["held"].append(name)
-        elif name in waiting.rejected_names:
-            groups["rejected"].append(name)
-        else:
-            groups[losses[0].fate].append(name)
-    return {status: names for status, names in groups.items() if names}
-
-
-def _describe_common_status(status: str, limit: str, *, is_one: bool) -> str:
+def _describe_common_status(status: str, limit: str, cause: str, *, is_one: bool) -> str:
     """Describe the DNS status that all failed endpoints share."""
     was, is_, its = ("was", "is", "its") if is_one else ("were", "are", "their")
     return {
@@ -466,32 +530,20 @@ def _describe_common_status(status: str, limit: str, *, is_one: bool) -> str:
         "rejected": f" but {is_} still in DNS, because an operator rejected {its} withdrawal",
         "absent": f" and {is_} not in DNS",
         "unknown": "; the current DNS records are unknown",
-    }.get(status) or f" but {is_} still in DNS{_WHY_PUBLISHED[status]}"
+    }.get(status) or f" but {is_} still in DNS{_WHY_PUBLISHED[status] or cause}"
 
 
-def _describe_status_of_some(status: str, endpoints: int, limit: str) -> str:
+def _describe_status_of_some(status: str, endpoints: int, limit: str, cause: str) -> str:
     """Describe the DNS status of some of the failed endpoints."""
     was, is_ = ("was", "is") if endpoints == 1 else ("were", "are")
     return {
         "withdrawn": f"{endpoints} {was} withdrawn from DNS",
         "held": f"{explanations.plural(endpoints, 'withdrawal')} {is_} held for approval{limit}",
         "rejected": f"{explanations.plural(endpoints, 'withdrawal')} {was} rejected by an operator",
-        "published": f"{endpoints} {'has' if endpoints == 1 else 'have'} not been withdrawn yet",
+        "published": f"{endpoints} {is_} still in DNS{cause}",
         "absent": f"{endpoints} {is_} not in DNS",
         "unknown": f"{endpoints} may be in DNS (records not read yet)",
     }.get(status) or f"{endpoints} {is_} kept in DNS{_WHY_PUBLISHED[status]}"
-
-
-def _describe_status_in_names(status: str, names: str, limit: str) -> str:
-    """Describe the DNS status of one address in the listed ``names``, to follow "it"."""
-    return {
-        "withdrawn": f"was withdrawn from {names}",
-        "held": f"needs approval to be withdrawn from {names}{limit}",
-        "rejected": f"is still in DNS for {names} (withdrawal rejected)",
-        "published": f"has not been withdrawn from {names} yet",
-        "absent": f"is not in DNS for {names}",
-        "unknown": f"may be in DNS for {names} (records not read yet)",
-    }.get(status) or f"is kept in {names}{_WHY_PUBLISHED[status]}"
 
 
 def _join(clauses: list[str]) -> str:
@@ -505,7 +557,7 @@ def _describe_limit(waiting: _HeldWithdrawals, settings: Settings) -> str:
     Returns "" if any load balancer with a held withdrawal has a limit of its own.
     """
     guard = settings.guard
-    shares = {settings.by_name[n].policy.max_withdraw for n in waiting.names}
+    shares = {settings.by_name[n].policy.max_withdraw for n in waiting.held}
     if shares != {1.0}:
         return ""
     window = "per minute" if guard.window_s == 60 else f"per {guard.window_s:g} s"
