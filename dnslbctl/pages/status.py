@@ -19,6 +19,7 @@ from dnslbctl.failover_times import failover_times_s, still_cached
 from dnslbctl.output import (
     Cell,
     Terminal,
+    addresses,
     clock,
     count,
     duration,
@@ -70,8 +71,9 @@ def status_page(
     ]
     if urgent:
         lines += [*alerts_page(urgent, at, terminal), ""]
-    rows: list[Sequence[Cell]] = [_loadbalancer_counts(status)]
-    rows += _endpoint_rows(status)
+    held = _held_for_healthy_names(status, changes)
+    rows: list[Sequence[Cell]] = [_loadbalancer_counts(status, held)]
+    rows += _endpoint_rows(status, held)
     rows += _override_rows(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
     if status["role"] == "waiting" and not status["agents"]:
@@ -99,13 +101,37 @@ def status_page(
     return lines
 
 
-def _endpoint_rows(status: messages.Status) -> list[Sequence[Cell]]:
-    """Return the endpoints' health and the addresses in DNS, in two rows if either is uncertain."""
+def _held_for_healthy_names(
+    status: messages.Status, changes: Sequence[messages.Change]
+) -> list[messages.Change]:
+    """Return the held and rejected changes that the counts of healthy names would conceal."""
+    troubled = {lb["name"] for lb in status["troubled"]}
+    if len(troubled) < status["loadbalancers"]["total"] - status["loadbalancers"]["healthy"]:
+        return []  # The list is truncated, so it does not show which names are healthy.
+    return [one for one in changes if one["state"] == "held" and one["name"] not in troubled]
+
+
+def _effect_of_approval(held: Sequence[messages.Change]) -> str:
+    """Return a clause on what approving the changes would do, or "" if no address would change."""
+    added = {value: None for one in held for value in one["after"] if value not in one["before"]}
+    gone = {value: None for one in held for value in one["before"] if value not in one["after"]}
+    steps = [
+        f"{verb} {addresses([*values], NAMES_TOLD_MAX)}"
+        for verb, values in (("add", added), ("withdraw", gone))
+        if values
+    ]
+    return f"; approval would {' and '.join(steps)}" if steps else ""
+
+
+def _endpoint_rows(
+    status: messages.Status, held: Sequence[messages.Change]
+) -> list[Sequence[Cell]]:
+    """Return the endpoints' health and the addresses in DNS, in two rows if they may not match."""
     if not status["endpoints"]["total"]:
         return []
     health, records = _endpoint_counts(status), addresses_in_dns(status)
-    if status["loadbalancers"]["unknown"] or status["unread_names"]:
-        return [("endpoints", health), ("records", records)]
+    if held or status["loadbalancers"]["unknown"] or status["unread_names"]:
+        return [("endpoints", health), ("records", records + _effect_of_approval(held))]
     return [("endpoints", f"{health}; {records}")]
 
 
@@ -273,13 +299,21 @@ def _join_fields(fields: Sequence[str], terminal: Terminal) -> list[str]:
     return [line for text in lines for line in paragraph(text, terminal)]
 
 
-def _loadbalancer_counts(status: messages.Status) -> tuple[Cell, Cell]:
+def _loadbalancer_counts(
+    status: messages.Status, held: Sequence[messages.Change]
+) -> tuple[Cell, Cell]:
     lbs = status["loadbalancers"]
     if not lbs["total"]:
         return "names", "no load balancers are configured"
     kinds = ("healthy", "degraded", "down", "unknown")
     parts = [f"{lbs[k]:,} {k}" for k in kinds if lbs[k]]  # type: ignore[literal-required]
-    return "names", parts[0] if len(parts) == 1 else f"{lbs['total']:,} ({', '.join(parts)})"
+    text = parts[0] if len(parts) == 1 else f"{lbs['total']:,} ({', '.join(parts)})"
+    names = sorted({change["name"] for change in held})
+    if len(names) == 1:
+        text += f"; {names[0]} has an unapproved DNS change"
+    elif names:
+        text += f"; {len(names):,} healthy names have unapproved DNS changes"
+    return "names", text
 
 
 def _agents(agents: Sequence[messages.Agent]) -> tuple[Cell]:

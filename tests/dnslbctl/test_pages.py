@@ -404,3 +404,20 @@ def test_health_event_names_its_load_balancer() -> None:
     message = "tcp://192.0.2.1:80: health check passed"
     event = {"at": AT, "kind": "verdict", "message": message, "lb": "www.example.org"}
     assert event_line(event, AT, WIDE).endswith(f"  www.example.org endpoint {message}")
+
+
+def test_status_shows_that_a_healthy_name_has_other_addresses_in_dns() -> None:
+    old = lb("www.example.org", ep("tcp://192.0.2.1:80"), published=("192.0.2.9",))
+    held = change(state="held", before=("192.0.2.9",), after=("192.0.2.1",))
+    shown = status(picture(old, changes=(held,)))
+    page = status_page(
+        shown,
+        Terminal(width=200, colour=False, unicode=True),
+        (),
+        [serializers.change_message(held)],
+    )
+    rows = [" ".join(line.split()) for line in page]
+    assert "names 1 healthy; www.example.org has an unapproved DNS change" in rows
+    assert "endpoints 1 of 1 up" in rows
+    (records,) = (one for one in rows if one.startswith("records "))
+    assert records.endswith("; approval would add 192.0.2.1 and withdraw 192.0.2.9")
