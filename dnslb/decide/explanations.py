@@ -57,10 +57,17 @@ def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
         return f"{NO_MAJORITY} the check was inconclusive: {reason.detail}"
     if total == 1:
         return f"{NO_MAJORITY} the agent has no usable check result"
-    return (
-        f"{NO_MAJORITY} the {total} agents have no majority "
-        f"({seen.ups} up, {seen.downs} down, {seen.unknowns} unknown)"
-    )
+    return f"{NO_MAJORITY} {_describe_missing_majority(seen, total // 2 + 1)}"
+
+
+def _describe_missing_majority(seen: Verdict, needed: int) -> str:
+    """Say why votes fall short of the ``needed`` majority: a disagreement, or too few results."""
+    if seen.ups and seen.downs:
+        return f"the agents disagree ({seen.ups} up, {seen.downs} down; {needed} must agree)"
+    if not (results := seen.ups or seen.downs):
+        return "no agent has a usable check result"
+    have = "1 agent has" if results == 1 else f"{results} agents have"
+    return f"only {have} a check result ({'up' if seen.ups else 'down'}) and {needed} are required"
 
 
 def _describe_failure(vote_details: VoteDetails, index: int) -> str:

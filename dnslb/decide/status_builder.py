@@ -301,11 +301,16 @@ class StatusBuilder:
 def _restarting_agents(
     agents: Iterable[AgentView], settings: Settings, now: Now
 ) -> dict[str, float]:
-    """Return the agents that stopped reporting recently, with the end of their grace periods."""
+    """Return the agents that stopped reporting recently, with the end of their grace periods.
+
+    An agent that was disconnected or disregarded lost its vote before its last report expired. It
+    gets no grace period, which would lower the severity of alerts that are already firing.
+    """
     silent_mono = {
         agent.name: agent.seen_mono + settings.report_max_age_s
         for agent in agents
         if not agent.fresh and agent.seen_mono is not None
+        if not (agent.is_disregarded or (agent.report is not None and agent.report.cut_off))
     }
     return {
         name: at + _AGENT_RESTART_GRACE_S

@@ -130,6 +130,21 @@ def test_disconnected_agent_has_no_vote_until_it_reports_again() -> None:
     assert world.dns(WWW) == (B,)
 
 
+def test_alerts_about_disconnected_agents_keep_their_severity() -> None:
+    world = started()
+    world.wait(20)
+    world.vote("a1", {}, cut_off=True)
+    world.vote("a2", {}, cut_off=True)
+    for _ in range(15):
+        world.vote("a3", {A: "up"})
+        severities = {row.kind: row.severity for row in world.status.attention}
+        assert severities == {
+            "no-quorum-of-agents": "critical",
+            "agent-silent": "warning",
+            "unknown": "warning",
+        }
+        world.wait(10, keep_fresh=False)
+
 def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
     anchor = Monitor("tcp", "192.0.2.53", 53)
     lb = balancer(WWW, A, B, endpoint("none://192.0.2.9:80"))
