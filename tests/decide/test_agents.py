@@ -145,6 +145,7 @@ def test_alerts_about_disconnected_agents_keep_their_severity() -> None:
         }
         world.wait(10, keep_fresh=False)
 
+
 def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
     anchor = Monitor("tcp", "192.0.2.53", 53)
     lb = balancer(WWW, A, B, endpoint("none://192.0.2.9:80"))

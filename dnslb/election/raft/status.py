@@ -368,6 +368,7 @@ class ClusterStatus:
         self._leader_lost_at = clock.now().mono
         self._leader_since = clock.now().mono
         self._no_tolerance_since = clock.now().mono
+        self._no_tolerance_alert: AlertText | None = None
         self._firing_subjects: dict[str, set[str]] = {}
         # The kinds of alert that can be evaluated only over a connection to their subject.
         self._peer_kinds = {DIGEST, REFUSED}
@@ -777,16 +778,20 @@ class ClusterStatus:
         needed = irreplaceable_voters(voters, unreached)
         # A cluster with two voters always depends on both, so an alert would add nothing.
         if member.role != "leader" or len(voters) < 3 or not needed:
-            self._no_tolerance_since = now
+            self._no_tolerance_since, self._no_tolerance_alert = now, None
+        elif len(self._connected_voters()) < majority(len(voters)):
+            pass  # The quorum is already lost, and this member is about to step down.
         elif now - self._no_tolerance_since > RESERVE_S:
             rejected = [
                 one
                 for one in sorted(voters)
                 if (REFUSED, one) in rows and self._refusals[one][1].spoken
             ]
-            rows[RESERVE, "cluster"] = alert_text.no_failure_tolerance_alert(
+            self._no_tolerance_alert = alert_text.no_failure_tolerance_alert(
                 needed, len(voters), majority(len(voters)), unreached, rejected
             )
+        if self._no_tolerance_alert is not None:
+            rows[RESERVE, "cluster"] = self._no_tolerance_alert
 
     def _connected_voters(self) -> Collection[str]:
         return (self._node.transport.peers | {self._me.id}) & self._node.member.configuration.voters

@@ -160,6 +160,20 @@ async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
         assert a.steps[row].startswith("start b, or fix the network between it and a; only if")
 
 
+async def test_leader_without_a_quorum_does_not_claim_that_the_others_have_one(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        await made.shut(made.daemons["c"])
+        await trio.sleep(12.5)
+        row = "raft-no-reserve", "cluster"
+        before = a.rows[row]
+        await made.shut(made.daemons["b"])
+        for _ in range(50):
+            await trio.sleep(0.1)
+            assert a.rows.get(row, before) == before
+
+
 def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
     assert "raft-profile" not in alert_text.no_leader_alert("a", 3, 3, 2, {}, is_wan=True).step
     assert "raft-profile" not in alert_text.unstable_lease_alert("a", 1.0, is_wan=True).step
