@@ -205,19 +205,20 @@ def prefix_with_overrides(
 NOT_CHECKED = "not checked yet"
 
 
-def with_current_health(reason: str, planned: int, current: int, total: int) -> str:
+def with_current_health(reason: str, planned: int, current: int, total: int, gain: int = 0) -> str:
     """Bring the count of healthy addresses in a change's reason up to date.
 
     ``planned`` of the ``total`` addresses were healthy when the change was planned, and ``current``
-    are healthy now. A reason that has no count is returned unchanged.
+    are healthy now. ``gain`` is the number of addresses that the change added, minus those that it
+    withdrew. A reason that has no count is returned unchanged.
     """
     if planned == current:
         return reason
     count = f" {planned} of {total} addresses healthy"
     reason = re.sub(rf", \d+ {NOT_CHECKED}", "", reason)  # This count may be outdated too.
-    if reason.endswith(count):
+    if reason.endswith(count) and gain * (current - planned) > 0:
         return f"{reason.removesuffix(count)} {current} of {total} addresses healthy"
-    # The rest of the reason follows from the old count, so that count has to stay.
+    # Only the old count explains the change, or the rest of the reason, so it has to stay.
     return reason.replace(count, f"{count} before the write (now {current})", 1)
 
 

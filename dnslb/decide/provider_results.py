@@ -154,8 +154,9 @@ class ProviderResults:
         reason, balancer = change.reason, self._balancers.by_name.get(change.key.name)
         if balancer is not None and healthy is not None:
             total = len(balancer.dampers)
+            before, after = (len(one.values) if one else 0 for one in (change.before, change.after))
             reason = explanations.with_current_health(
-                reason, healthy, balancer.healthy_count, total
+                reason, healthy, balancer.healthy_count, total, after - before
             )
         return change_event(change.key, reason)
 

@@ -80,6 +80,34 @@ def test_health_count_that_changed_during_the_write_is_brought_up_to_date() -> N
     assert ("applied", text) in world.log
 
 
+def _finish_sent_write_after_vote(world: World, vote: str) -> None:
+    """Change the health of A when it is too late to recall the write, then finish the write."""
+    sent, world.waiting = world.waiting, []
+    world.vote_all({A: vote})
+    world.waiting = sent
+    world.finish_writes()
+
+
+def test_recovery_during_the_write_does_not_erase_the_reason_for_a_withdrawal() -> None:
+    world = opened()
+    world.slow = True
+    world.vote_all({A: "down"})
+    _finish_sent_write_after_vote(world, "up")
+    text = f"{WWW} A: withdraws {A}: 2 of 3 addresses healthy before the write (now 3)"
+    assert ("applied", text) in world.log
+
+
+def test_failure_during_the_write_does_not_erase_the_reason_for_an_addition() -> None:
+    world = opened()
+    world.vote_all({A: "down"})
+    world.wait(5)
+    world.slow = True
+    world.vote_all("up")
+    _finish_sent_write_after_vote(world, "down")
+    text = f"{WWW} A: adds {A}: 3 of 3 addresses healthy before the write (now 2)"
+    assert ("applied", text) in world.log
+
+
 def test_outdated_health_count_stays_if_the_reason_follows_from_it() -> None:
     reason = "adds A: 0 of 2 addresses healthy, so the fallback is published"
     assert explanations.with_current_health(reason, 0, 1, 2) == (
