@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 
 OUTAGE = "outage"
 """The kind of alert for many simultaneous failures; its subject names only one of them."""
+_MORE = "more"
+"""The subject of the alert that stands for the unlisted alerts of its kind."""
 _KIND_TITLES = {
     "agent-refused": "agent rejected",
     "agent-silent": "agent not voting",
@@ -85,10 +87,19 @@ def rejected_change_ids(status: messages.Status) -> frozenset[str]:
 def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
     """Return how many changes await approval and how many were rejected.
 
-    The API counts both as held.
+    The API counts both as held, so the alerts have to tell them apart. If they cannot, all changes
+    count as awaiting approval.
     """
-    rejected = min(len(rejected_change_ids(status)), status["held_changes"])
-    return status["held_changes"] - rejected, rejected
+    total, rejected_ids = status["held_changes"], rejected_change_ids(status)
+    if _MORE not in rejected_ids:
+        rejected = min(len(rejected_ids), total)
+        return total - rejected, rejected
+    waiting = [row for row in status["attention"] if row["kind"].startswith("held-")]
+    # Each of these alerts may stand for several changes.
+    if any(row["subject"] == _MORE or row["kind"] == "held-return" for row in waiting):
+        return total, 0
+    held = min(len(waiting), total)
+    return held, total - held
 
 
 def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal) -> list[str]:

@@ -16,7 +16,7 @@ from dnslb.model.cluster import ClusterView
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import NO_PROVIDER, Status, ZoneView
+from dnslb.model.status import MORE, NO_PROVIDER, Status, ZoneView
 from dnslbctl.display_terms import override_target
 from dnslbctl.endpoint_filters import sort_endpoints
 from dnslbctl.output import Terminal, sanitize, text_of, time_left
@@ -362,6 +362,19 @@ def test_rejected_change_is_not_counted_as_held_for_approval() -> None:
     assert "changes 1 rejected;" in _status_text(shown)
     shown["held_changes"] = 3
     assert "changes 2 held for approval, 1 rejected;" in _status_text(shown)
+
+
+def test_rejected_changes_beyond_the_alert_limit_are_not_counted_as_held() -> None:
+    shown = status(picture(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
+    alert = {"severity": "info", "since": shown["at"], "sentence": "", "next": "", "about": {}}
+    subjects = [*(f"{number:08x}" for number in range(100)), MORE]
+    shown["attention"] = [{**alert, "kind": "dropped", "subject": one} for one in subjects]
+    shown["held_changes"] = 500
+    assert "changes 500 rejected;" in _status_text(shown)
+    shown["attention"].append({**alert, "kind": "held-withdrawal", "subject": "5f1c9a02"})
+    assert "changes 1 held for approval, 499 rejected;" in _status_text(shown)
+    shown["attention"].append({**alert, "kind": "held-withdrawal", "subject": MORE})
+    assert "changes 500 held for approval;" in _status_text(shown)
 
 
 def _status_text(shown: Any) -> str:
