@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
@@ -10,7 +11,7 @@ from dnslb.daemon.commands.outcome import describe_result, is_settled, why_held
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.write_dispatch import WRITTEN_SOON
 from dnslb.model.operator_commands import Command
-from dnslb.model.status import ZoneView
+from dnslb.model.status import ChangeView, ZoneView
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture, row
 
 OLD = ZoneView("example.org", WALL - 60, None, False, 3, "it refused", None, failed_wall=WALL - 9)
@@ -194,6 +195,22 @@ def test_sync_reports_the_external_change_that_it_is_reverting() -> None:
         "zone example.org was re-read",
         "www.example.org A was changed outside dnslb; dnslb is withdrawing 192.0.2.2 to restore it",
     )
+
+
+def test_sync_of_many_zones_scans_the_changes_only_once() -> None:
+    scans = []
+
+    class CountedChanges(tuple[ChangeView, ...]):
+        __slots__ = ()
+
+        def __iter__(self) -> Iterator[ChangeView]:
+            scans.append(self)
+            return super().__iter__()
+
+    zones = {name: replace(ANSWERED, name=name) for name in ("a.org", "b.org", "c.org")}
+    status = replace(picture(zones=zones), changes=CountedChanges([change()]))
+    assert len(describe_result({}, status, sync(), DONE, since_wall=WALL)) == len(zones)
+    assert len(scans) == 1
 
 
 def test_resume_lists_the_changes_that_will_be_written() -> None:

@@ -8,7 +8,7 @@ accepted the write. No I/O.
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from dnslb.decide.alerts.wording import SINGLE_NAME_KINDS
@@ -82,8 +82,7 @@ def describe_result(
             return ("a write that started before the pause is still in progress",)
         return ()
     if command.kind == "sync":
-        zones = (status.zones[name] for name in _synced(status, command))
-        return tuple(line for zone in zones for line in _describe_zone(status, zone, since_wall))
+        return tuple(_describe_sync(status, command, since_wall))
     if command.kind == "resume":
         return tuple(_describe_resumed(status))
     if command.kind == "release":
@@ -316,25 +315,43 @@ def _zones_of(status: Status, subject: str) -> list[str]:
     return [view.zone for view in views if view.zone is not None and view.zone in status.zones]
 
 
-def _describe_zone(status: Status, zone: ZoneView, since_wall: float) -> Iterator[str]:
-    """Yield the result of a zone's sync, and what happens to the names that are out of sync."""
+def _describe_sync(status: Status, command: Command, since_wall: float) -> Iterator[str]:
+    """Yield the results of all synced zones, without scanning all names and changes for each."""
+    views: defaultdict[str | None, list[LoadBalancerView]] = defaultdict(list)
+    for view in status.loadbalancers.values():
+        views[view.zone].append(view)
+    drifts: defaultdict[str, list[ChangeView]] = defaultdict(list)
+    for change in status.changes:
+        if change.cause == "drift" and change.before != change.after:
+            drifts[change.zone].append(change)
+    for name in _synced(status, command):
+        yield from _describe_zone(status, status.zones[name], views[name], drifts[name], since_wall)
+
+
+def _describe_zone(
+    status: Status,
+    zone: ZoneView,
+    views: Iterable[LoadBalancerView],
+    drifts: Iterable[ChangeView],
+    since_wall: float,
+) -> Iterator[str]:
+    """Yield the result of a zone's sync, and what happens to the names that are out of sync.
+
+    ``views`` has the zone's load balancers, and ``drifts`` its changes that revert external ones.
+    """
     if zone.error is not None:
         yield f"the sync of zone {zone.name} failed: {zone.error}"
         return
     differing: dict[str, list[str]] = {}
-    for view in status.loadbalancers.values():
-        if view.zone == zone.name and (why := _why_out_of_sync(status, view.name)):
+    for view in views:
+        if why := _why_out_of_sync(status, view.name):
             differing.setdefault(why, []).append(view.name)
     updating = set(differing.pop(_IN_PROGRESS, ()))
     repairs = [
         change
-        for change in status.changes
-        if (change.zone, change.cause) == (zone.name, "drift")
-        and change.before != change.after
-        and (
-            (change.applied_wall or 0.0) >= since_wall
-            or (change.state in ("pending", "applying") and change.key.name in updating)
-        )
+        for change in drifts
+        if (change.applied_wall or 0.0) >= since_wall
+        or (change.state in ("pending", "applying") and change.key.name in updating)
     ]
     in_sync = " and is now in sync" if repairs else " and is in sync"
     yield f"zone {zone.name} was re-read{'' if differing or updating else in_sync}"
