@@ -218,4 +218,8 @@ def _check_key(config: NotifyConfig, origin: FromFile, findings: ProblemCollecto
 
 def _host(url: Secret) -> str:
     """Return the URL's host, and its port if it has one, without any credentials."""
-    return urlsplit(url.reveal()).netloc.rpartition("@")[2].lower()
+    parts = urlsplit(url.reveal())
+    # In https://user:123/x@host, what parses as the port is the start of a password.
+    if "@" in parts.path + parts.query + parts.fragment:
+        return parts.hostname or ""
+    return parts.netloc.rpartition("@")[2].lower()

@@ -85,6 +85,12 @@ def test_typical_webhook_urls_are_accepted(loader: Loader, url: str) -> None:
     assert config.notify.heartbeat_receiver == f"the heartbeat at {host}"
 
 
+def test_password_with_an_unescaped_slash_is_not_shown_as_a_port(loader: Loader) -> None:
+    config = loader.load('[notify]\nwebhook = "https://kim:4711/x@a.example.org"')
+    assert config.notify is not None
+    assert "4711" not in config.notify.receiver
+
+
 def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
     table = (
         f'[notify]\nwebhook = "env:HOOK"\nwebhook-secret = "whsec_{KEY}"\nheartbeat = "env:HOOK"\n'
