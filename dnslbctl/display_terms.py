@@ -42,16 +42,16 @@ OVERRIDE_LABELS = {"drain": "drained", "force-up": "forced up", "force-down": "f
 _TREATED_AS = {"living": "up", "dead": "down", "unknown": "unknown"}
 """The health state for each value of `counts_as`, the state after damping and overrides."""
 RULE_LABELS = {
-    "verdict": "publish the healthy addresses",
-    "min-published": "keep extra addresses to satisfy min-published",
-    "recovery": "keep failed addresses while they recover from a total outage",
-    "replacement": "keep old addresses until their replacements' health is known",
-    "unknown": "health is unknown, so keep the current records",
-    "keep": "no endpoint is healthy, so keep the records as a last resort",
-    "all": "no address is healthy, so publish all of them",
-    "fallback": "no address is healthy, so publish the fallback",
-    "none": "no address is healthy, so publish none",
-    "frozen": "leave the records unchanged",
+    "verdict": "publishes the healthy addresses",
+    "min-published": "keeps extra addresses to satisfy min-published",
+    "recovery": "keeps failed addresses while they recover from a total outage",
+    "replacement": "keeps old addresses until their replacements' health is known",
+    "unknown": "keeps the current records while health is unknown",
+    "keep": "keeps the records when all endpoints are down",
+    "all": "publishes all addresses when all endpoints are down",
+    "fallback": "publishes the fallback when all endpoints are down",
+    "none": "publishes no address when all endpoints are down",
+    "frozen": "leaves the records unchanged",
 }
 """The label for each `rule` by which the daemon can choose a load balancer's desired addresses."""
 _RECORD_VALUE = re.compile(r"(\d+\.){3}\d+|[\da-f]*:[\da-f]*:[\da-f:.]*|[\w.-]+\.")

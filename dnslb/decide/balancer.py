@@ -261,6 +261,7 @@ class Balancer:
         "lb",
         "living",
         "operator_out",
+        "owned_ttl",
         "ttl",
         "ttl_is_minimum",
         "turned",
@@ -277,6 +278,8 @@ class Balancer:
         """Why DNS does not serve this load balancer's records; "" if no problem is known."""
         self.ttl: int | None = None
         """The TTL of the records in DNS; None if there are none."""
+        self.owned_ttl: int | None = None
+        """The TTL that dnslb last wrote or adopted; None if it owns no records."""
         # Whether the provider raised the TTL to its own minimum.
         self.ttl_is_minimum = False
         self.dampers: dict[str, FlapDamper] = {a: FlapDamper() for a in lb.addresses}
@@ -705,7 +708,8 @@ class Balancer:
                 index = self.indexes[position]
                 if state == DOWN and self.lb.endpoints[position].address in self.lb.visits.unseen:
                     continue
-                sentence = explanations.describe_votes(votes.verdict(index), index, votes.details)
+                seen = votes.verdict(index)
+                sentence = explanations.describe_state_change(seen, index, votes.details)
                 self.turned.append((self.lb.endpoints[position], sentence))
         self._states, self._since_wall = states, since
 
@@ -814,7 +818,7 @@ class Balancer:
             state = "unknown"
         if self.unserved:
             state = "down" if state == "down" else "unknown"
-            sentence = f"{self.unserved}; {sentence}"
+            sentence = f"not updated, because {self.unserved}"
         return LoadBalancerView(
             name=self.lb.name,
             zone=self.zone,
@@ -837,6 +841,7 @@ class Balancer:
             awaited=self.desired.awaited if self._is_replacement_overdue(now) else (),
             unserved=bool(self.unserved),
             ttl_is_minimum=self.ttl_is_minimum,
+            owned_ttl=self.owned_ttl,
             is_new=state == "unknown" and self._awaits_first_health(candidates, now),
             sources=tuple(source.place for source in self.lb.sources),
             dead=sum([death.endpoints for death in deaths]),

@@ -159,6 +159,7 @@ class BalancerSet:
         balancer.unserved = self._zones.not_served_reason(name) if reads_zones else ""
         stored_ttl, was_raised = self._store.owned_ttl(name)
         balancer.ttl = (self._zones.ttl(name) if reads_zones else None) or stored_ttl
+        balancer.owned_ttl = stored_ttl
         balancer.ttl_is_minimum = was_raised and balancer.ttl == stored_ttl
         if balancer.frozen is not None:
             balancer.freeze(balancer.frozen, published)

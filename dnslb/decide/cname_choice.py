@@ -69,8 +69,8 @@ def _keep_record(
     """Leave DNS unchanged, because no target is known to be healthy."""
     effect = "the current record is kept" if published else "DNS is unchanged"
     if past.missing or any(c.unsure for c in candidates):
-        why = describe_unknown(candidates, past, "target", "targets")
-        return DesiredAddresses(published, "unknown", f"{why}, so {effect}")
+        why = describe_unknown(candidates, past, "target", "targets", effect)
+        return DesiredAddresses(published, "unknown", why)
     return DesiredAddresses(published, "keep", f"{head}, so {effect}")
 
 

@@ -13,7 +13,6 @@ from sys import intern
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.health import Verdict
 from dnslb.model.monitor import DEFAULT_PATH, HTTP_PROTOCOLS
-from dnslb.model.names import is_ip_address
 from dnslb.model.operator_commands import Cordon, Override, Pause
 from dnslb.model.records import ServerLag, serial_distance
 
@@ -58,6 +57,21 @@ def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
     if total == 1:
         return f"{NO_MAJORITY} the agent has no usable check result"
     return f"{NO_MAJORITY} {_describe_missing_majority(seen, total // 2 + 1)}"
+
+
+def describe_state_change(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
+    """Describe an endpoint's new health state for an event, e.g. ``up (2 of 3 agents agree)``.
+
+    The event is logged as soon as there is a majority, so it leads with the result, not the count.
+    """
+    total = seen.ups + seen.downs + seen.unknowns
+    if total <= 1 or seen.state == "unknown":
+        return describe_votes(seen, index, vote_details)
+    if seen.state == "up":
+        return intern(f"up ({seen.ups} of {total} agents agree)")
+    text = f"down ({seen.downs} of {total} agents agree)"
+    message = _describe_failure(vote_details, index)
+    return f"{text}: {message}" if message else text
 
 
 def _describe_missing_majority(seen: Verdict, needed: int) -> str:
@@ -165,18 +179,12 @@ def describe_paused_change(pause: Pause) -> str:
 
 
 def name_part_of_change(part: Sequence[str], added: Sequence[str], withdrawn: Sequence[str]) -> str:
-    """Return a subject and verb for some addresses of a change, e.g. ``the added address is``.
+    """Return a subject and verb for some addresses of a change, e.g. ``192.0.2.1 is``.
 
-    The change's description already lists its addresses, so they are repeated only if necessary.
+    The change's description already lists its addresses, so a pronoun stands for all of them.
     """
-    noun = "address is" if len(part) == 1 else "addresses are"
-    if part and not is_ip_address(part[0]):
-        noun = "target is"  # A CNAME has only one.
-    for verb, these, others in (("added", added, withdrawn), ("withdrawn", withdrawn, added)):
-        if set(part) == set(these):
-            if not others:
-                return "it is" if len(part) == 1 else "they are"
-            return f"the {verb} {noun}"
+    if set(part) == {*added, *withdrawn}:
+        return "it is" if len(part) == 1 else "they are"
     return f"{join_limited(part, _ADDRESSES_SHOWN)} {is_or_are(part)}"
 
 

@@ -590,7 +590,7 @@ class Planner:
                 elif not matches_our_write(existing, mine):
                     out.troubles.append(wording.not_deleted_alert(key, existing))
                 else:
-                    text = f"released and deleted by {approval.by}"
+                    text = f"deleted at the request of {approval.by}"
                     change = Change(key, existing, None, text, "release", text)
                     if pause is None:
                         out.changes.append(change)

@@ -217,6 +217,8 @@ def explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Sequ
             "among the discovered endpoints" if d.balancer.lb.sources else "in the configuration"
         )
         text = f"{explanations.name_part_of_change(gone, added, withdrawn)} not {where}"
+        if d.relation == "foreign":
+            text = "replacing an unmanaged record"
         # Healthy addresses that take their place need no explanation of their own.
         are_healthy = d.balancer.desired.rule == "verdict" and d.balancer.living.issuperset(added)
         explains_all = len(gone) == len(withdrawn) and (are_healthy or not added)

@@ -246,6 +246,8 @@ class LoadBalancerView:
     """
     ttl_is_minimum: bool = False
     """Whether the provider stored ``ttl`` when dnslb asked for a lower one."""
+    owned_ttl: int | None = None
+    """The TTL that dnslb last wrote or adopted; it differs from ``ttl`` after an external edit."""
     is_new: bool = False
     """Whether health is unknown only because new addresses await their first checks or up-after."""
 

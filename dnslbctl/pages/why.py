@@ -140,9 +140,9 @@ def _no_records_label(why: messages.Why) -> str:
 
 def _rule_label(why: messages.Why) -> str:
     if why["rule"] == "verdict" and _wants_cname(why):
-        return "publish one healthy target"
+        return "publishes one healthy target"
     if why["rule"] == "keep" and not why["desired"]:
-        return "no endpoint is healthy, so publish nothing new"
+        return "creates no record when all endpoints are down"
     return RULE_LABELS.get(why["rule"], why["rule"])
 
 

@@ -166,7 +166,7 @@ class Watch:
         """What the daemon logged of the endpoints that flapped."""
         flapped = re.compile("|".join(rf"{re.escape(a)}\b" for a in +self.flaps) or "(?!)")
         with (self.daemon.directory / "log").open(errors="replace") as log:
-            self.story = [line for line in log if "agents report" in line and flapped.search(line)]
+            self.story = [line for line in log if "agents agree" in line and flapped.search(line)]
 
     def wait_until(self, is_so: Callable[[], bool], patience_s: float) -> None:
         end_at = time.monotonic() + patience_s

@@ -74,6 +74,19 @@ def test_long_ttl_is_reported_unless_it_is_configured(
     assert alerts == [("info", "long-ttl", True)] * is_reported
 
 
+@pytest.mark.parametrize(("ttl", "edited"), [(600, 60), (60, 600)])
+def test_long_ttl_alert_ignores_an_edit_that_is_being_reverted(ttl: int, edited: int) -> None:
+    world = World(settings(balancer(WWW, A, B, keeps_ttl=True)))
+    world.publish(WWW, A, B, ttl=ttl)
+    world.start().vote_all("up")
+    world.wait(5)
+    assert world.command("pause").ok
+    world.publish(WWW, A, ttl=edited)
+    world.command("sync")
+    assert world.status.loadbalancers[WWW].ttl == edited
+    assert ("long-ttl" in world.kinds()) == (ttl == 600)
+
+
 def test_follower_reports_the_long_ttl_that_the_leader_stored() -> None:
     leader = World(settings(balancer(WWW, A, B, keeps_ttl=True)))
     leader.publish(WWW, A, B, ttl=86400)
@@ -86,11 +99,13 @@ def test_follower_reports_the_long_ttl_that_the_leader_stored() -> None:
     assert follower.kinds() == ["long-ttl"]
 
 
-def test_outage_alert_reports_dns_state_as_unknown_if_the_zone_is_unreadable() -> None:
+def test_outage_alert_claims_nothing_about_dns_if_the_zone_is_unreadable() -> None:
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, A, B)
     world.refuse_reads("connection refused")
     world.start().vote_all({A: "up", B: "down"})
     world.wait(5)
     (outage,) = [one for one in world.status.attention if one.kind == "outage"]
-    assert "the current DNS records are unknown" in outage.sentence
+    assert outage.sentence == (
+        f"{B} in {WWW} has been down since checks began; 1 of 2 endpoints healthy"
+    )

@@ -14,6 +14,7 @@ from dnslb.model.status import StatusAlert
 from tests.decide.world import World, balancer, settings
 
 WWW, API = "www.example.org", "api.example.org"
+LAST_RESORT = "their addresses stay in DNS as a last resort"
 FIRST_THREE = "lb0.example.org, lb1.example.org, lb2.example.org"
 
 
@@ -62,7 +63,7 @@ def told(world: World) -> list[str]:
                 "1 of 4 endpoints healthy"
             ),
         ),
-        ({}, 4, f"{WWW} is down: all 4 endpoints failed but are still in DNS as a last resort"),
+        ({}, 4, f"{WWW} is down: all 4 endpoints failed; {LAST_RESORT}"),
         (
             {"min_published": 2},
             3,
@@ -136,8 +137,8 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     held = world.held()
     assert outage.severity == "critical"
     assert outage.sentence == (
-        "26 of 40 endpoints failed; 6 withdrawals are held for approval (withdrawal limit "
-        f"exceeded). This affects {FIRST_THREE} and 6 other names"
+        "26 of 40 endpoints failed; 6 withdrawals are held for approval in 3 changes "
+        f"(withdrawal limit exceeded). This affects {FIRST_THREE} and 6 other names"
     )
     assert f" run dnslbctl approve {' '.join(held)}, " in outage.next
     assert [row for row in world.status.attention if row.part_of is None] == [outage]
@@ -158,7 +159,7 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     (sentence,) = told(world)
     assert sentence == (
         "lb0.example.org, lb1.example.org and lb2.example.org are down: "
-        "all 12 endpoints failed but are still in DNS as a last resort"
+        f"all 12 endpoints failed; {LAST_RESORT}"
     )
     die(world, *[f"192.0.3.{j}" for j in range(4)])
     assert ", lb2.example.org and 1 other name are down: all 16 endpoints " in told(world)[0]
@@ -169,8 +170,8 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     die(world, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
     (sentence,) = told(world)
     assert sentence == (
-        "lb0.example.org is down: all 4 endpoints failed but are still in DNS as a last resort. "
-        "In lb1.example.org, 192.0.1.1 failed and was withdrawn from DNS"
+        f"lb0.example.org is down: all 4 endpoints failed; {LAST_RESORT}. "
+        "lb1.example.org is degraded (192.0.1.1 was withdrawn)"
     )
     die(world, "192.0.2.1", "192.0.3.1")
     assert told(world) == [
@@ -236,10 +237,38 @@ def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
     (row,) = outages(world)
     assert row.sentence == (
         f"{WWW} is down: 192.0.2.1 failed but is still in DNS as a last resort. "
-        f"In {API}, 192.0.2.1 failed and was withdrawn from DNS"
+        f"{API} is degraded (192.0.2.1 was withdrawn)"
     )
     assert row.facts is not None
     assert row.facts.names == (WWW, API)
+
+
+def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
+    world = living(balancer(WWW, "192.0.2.1", "192.0.2.2"), balancer(API, "192.0.2.1", "192.0.2.3"))
+    die(world, "192.0.2.2")
+    world.wait(OUTAGE_GAP_S + 5)
+    die(world, "192.0.2.1")
+    later, earlier = outages(world)
+    assert later.sentence == (
+        f"{WWW} is down: both endpoints failed; {LAST_RESORT}. "
+        f"{API} is degraded (192.0.2.1 was withdrawn)"
+    )
+    assert earlier.sentence.startswith(f"192.0.2.2 in {WWW} failed but is still in DNS")
+    assert [row for row in world.status.attention if row.part_of is None] == [later]
+    world.vote_all({"192.0.2.1": "up"})
+    world.wait(60)
+    assert [(row.subject, row.part_of) for row in outages(world)] == [("192.0.2.2", None)]
+
+
+def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
+    world = living(balancer(WWW, "192.0.2.1", "192.0.2.2"), balancer(API, "192.0.2.2", "192.0.2.3"))
+    die(world, "192.0.2.2")
+    world.wait(OUTAGE_GAP_S + 5)
+    die(world, "192.0.2.1")
+    later, earlier = outages(world)
+    assert later.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT}"
+    assert earlier.part_of is None
+    assert "down" not in earlier.sentence
 
 
 def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
@@ -306,7 +335,7 @@ def test_endpoints_down_at_startup_are_not_reported_as_failing_together() -> Non
     world.wait(10)
     (sentence,) = told(world)
     assert sentence == (
-        "2 of 3 endpoints in www.example.org were down when first checked and are not "
+        "2 of 3 endpoints in www.example.org have been down since checks began and are not "
         "in DNS; 1 of 3 endpoints healthy"
     )
 

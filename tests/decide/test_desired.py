@@ -134,6 +134,5 @@ def test_restored_address_is_not_described_as_kept() -> None:
     down = [candidate(A, "dead"), candidate(B, "dead")]
     decided = choose_addresses(Policy(), down, [A, B], AddressHistory(lost={A: 5.0}))
     assert decided.sentence == (
-        f"0 of 2 addresses healthy, so {A}, {B} are published as a last resort "
-        "(when-all-down = keep)"
+        "0 of 2 addresses healthy; they stay in DNS as a last resort (when-all-down = keep)"
     )

@@ -22,7 +22,7 @@ def test_normal_start_says_what_it_waits_for() -> None:
     assert sentence(world) == "there are no health check results yet, so DNS is unchanged"
     world.vote_all("up")
     assert sentence(world) == (
-        "both addresses are up, but count as healthy only after 3 s (up-after), so DNS is unchanged"
+        "waiting 3 s for the addresses to stay up (up-after); DNS is unchanged"
     )
 
 
@@ -57,6 +57,5 @@ def test_last_address_that_stays_despite_an_override_is_explained() -> None:
     world.wait(5)
     assert world.command("force-down", A).ok
     assert sentence(world) == (
-        "the only address is forced down, but dnslb does not leave the name without an address "
-        "(when-all-down = keep)"
+        "the only address is forced down; it stays in DNS as a last resort (when-all-down = keep)"
     )

@@ -145,7 +145,7 @@ def test_failed_check_is_logged_with_the_default_path(path: str, reason: Reason,
         world.vote(agent, "down", reasons={0: reason})
     logged = [line for kind, line in world.log if kind == "verdict"]
     assert logged[-1].startswith(f"{url}: ")
-    assert logged[-1].endswith(f" ({text})")
+    assert logged[-1].endswith(f"down (2 of 3 agents agree): {text}")
 
 
 def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
@@ -158,6 +158,4 @@ def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
     )
     assert explanations.prefix_with_overrides({A: "o", B: "o"}, [], [A, B], "why") == "o; why"
     assert explanations.prefix_with_overrides({A: "o"}, [], [A, B], "why") == f"{A} is o; why"
-    assert explanations.prefix_with_overrides({A: "o"}, [B], [A], "why") == (
-        "the withdrawn address is o; why"
-    )
+    assert explanations.prefix_with_overrides({A: "o"}, [B], [A], "why") == f"{A} is o; why"

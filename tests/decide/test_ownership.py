@@ -195,14 +195,14 @@ def test_approved_adoption_bypasses_the_guard_and_consumes_the_approval() -> Non
     assert not world.held()
 
 
-def test_change_reason_calls_an_adopted_foreign_address_not_configured() -> None:
+def test_change_reason_says_that_it_replaces_an_unmanaged_record() -> None:
     world = World(settings(balancer(WWW, A), adopt_existing=True))
     world.publish(WWW, FOREIGN)
     world.start()
     world.vote_all("up")
     world.wait(5)
     reason = world.applied[-1].changes[0].reason
-    assert f"withdraws {FOREIGN}: the withdrawn address is not in the configuration" in reason
+    assert f"withdraws {FOREIGN}: replacing an unmanaged record" in reason
 
 
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:

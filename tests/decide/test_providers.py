@@ -137,7 +137,7 @@ def test_provider_never_writes_to_a_zone_assigned_to_another_provider() -> None:
     )
     view = world.status.loadbalancers[CORP]
     assert (view.state, view.living) == ("unknown", 2)
-    assert view.sentence.endswith("; 2 of 2 addresses healthy")
+    assert view.sentence.startswith("not updated, because the zone lookup failed")
 
 
 def test_write_finishing_after_its_zone_changed_provider_grants_no_ownership() -> None:

@@ -40,9 +40,7 @@ def test_outage_alert_reports_a_flapping_address() -> None:
         world.vote_all({"192.0.2.1": state})
         world.wait(4)
     (sentence,) = told(world)
-    assert sentence.startswith(
-        f"192.0.2.1 in {WWW} failed again soon after recovering and was withdrawn from DNS"
-    )
+    assert sentence.startswith(f"192.0.2.1 in {WWW} failed again and was withdrawn from DNS")
 
 
 def test_unknown_health_raises_no_alert_during_a_normal_start() -> None:
@@ -59,8 +57,8 @@ def test_address_that_several_names_never_published_is_reported_with_the_names()
     world.wait(5)
     assert told(world) == [
         (
-            "192.0.2.1 in lb0.example.org and lb1.example.org was down when first checked and is "
-            "not in DNS"
+            "192.0.2.1 in lb0.example.org and lb1.example.org has been down since checks began "
+            "and is not in DNS"
         )
     ]
 

@@ -111,15 +111,15 @@ def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
     }
     assert views[ONE].published is None
     assert not any(endpoint.published for endpoint in views[ONE].endpoints)
-    assert views[ONE].sentence.startswith(f"it has moved to zone {SUB}")
+    assert views[ONE].sentence.startswith(f"not updated, because the name has moved to zone {SUB}")
     assert world.kinds() == ["zone-error"]
 
 
 @pytest.mark.parametrize(
     ("given", "sentence"),
     [
-        ({"hidden": frozenset({WWW})}, f"it belongs to another zone, not to {ORG}"),
-        ({"cnames": {WWW: "elsewhere.example"}}, "it is a CNAME to elsewhere.example"),
+        ({"hidden": frozenset({WWW})}, f"the name belongs to another zone, not to {ORG}"),
+        ({"cnames": {WWW: "elsewhere.example"}}, "the name is a CNAME to elsewhere.example"),
         ({"zones": ("example.net",)}, "the provider has no zone for it"),
     ],
 )
@@ -132,7 +132,7 @@ def test_a_name_that_cannot_be_published_is_not_healthy(
     world.wait(5)
     view = world.status.loadbalancers[WWW]
     assert (view.state, view.published or ()) == ("unknown", ())
-    assert view.sentence == f"{sentence}; the only address is healthy"
+    assert view.sentence == f"not updated, because {sentence}"
 
 
 def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> None:
@@ -191,7 +191,7 @@ def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     world.wait(301)
     here, gone = (world.status.loadbalancers[name] for name in (WWW, "www.example.net"))
     assert (here.state, gone.state, gone.published) == ("healthy", "unknown", None)
-    assert gone.sentence.startswith("zone example.net no longer exists at the provider")
+    assert gone.sentence.endswith("because zone example.net no longer exists at the provider")
     assert world.kinds() == ["zone-error"]
     world.zones = (ORG, "example.net")
     world.command("sync")

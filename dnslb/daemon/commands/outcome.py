@@ -130,7 +130,10 @@ def _describe_address(
         if not wanted:
             return f"{shown} is still in DNS for {name}{_because(status, name)}"
         if withdraws:
-            return f"{shown} stays in DNS for {name} despite the {command.kind}: {view.sentence}"
+            why = view.sentence
+            if view.rule == "keep":
+                why = "no endpoint is healthy, so it is the last resort"
+            return f"{shown} stays in DNS for {name} despite the {command.kind}: {why}"
         text = f"{shown} {'is still' if was else 'is now'} in DNS for {name}"
         mine = (one for one in view.endpoints if one.endpoint.address == address)
         if all(one.counts_as == "dead" for one in mine):

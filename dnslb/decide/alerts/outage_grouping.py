@@ -69,7 +69,7 @@ _WHY_PUBLISHED: Mapping[str, str] = {
     "published": "",
     "all-down": " as a last resort",
     "min-published": " to satisfy min-published",
-    "recovery": " to avoid overloading the first server that recovered",
+    "recovery": " to spread the load after a total outage",
 }
 """The statuses of addresses that are still in DNS, each with the phrase that explains it."""
 _STATUS_ORDER = ("withdrawn", "held", "rejected", *_WHY_PUBLISHED, "absent", "unknown")
@@ -164,6 +164,8 @@ class _HeldWithdrawals:
 
     ids: list[str] = field(default_factory=list)
     """The ids of the changes that await approval."""
+    changes: Counter[str] = field(default_factory=Counter)
+    """For each load balancer, the number of changes that await approval."""
     held: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of endpoints whose withdrawal awaits approval."""
     rejected: Counter[str] = field(default_factory=Counter)
@@ -248,13 +250,17 @@ class OutageGrouper:
         """Return the alerts in ``rows``, preceded by one alert for each of the newest outages.
 
         Alerts that are effects of an outage are marked as part of it, and the outage gets the
-        highest of their severities. ``held`` has the held changes by id.
+        highest of their severities. So is an outage that a later outage's alert fully describes.
+        ``held`` has the held changes by id.
         """
         waiting = self._held_by_outage(held.values())
+        newest = [*islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)]
         outages = [
             self._build_alert(outage, waiting.get(outage, _NOTHING_HELD), settings, blocker)
-            for outage in islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)
+            for outage in newest
         ]
+        # An outage with held withdrawals stays apart, because its alert has the approve command.
+        covered_by = {o.subject: self._covering_outage(o) for o in newest if o not in waiting}
         severities: dict[str, Severity] = {one.subject: "info" for one in outages}
         parts: dict[str, set[str | None]] = {}
         listed = []
@@ -266,10 +272,43 @@ class OutageGrouper:
             subject = subject if subject in severities else None
             of_kind.add(subject)
             if subject is not None:
-                row = row._replace(part_of=subject)  # noqa: PLW2901
+                row = row._replace(part_of=covered_by.get(subject) or subject)  # noqa: PLW2901
                 severities[subject] = worst_severity((severities[subject], row.severity))
             listed.append(row)
-        return [*(one._replace(severity=severities[one.subject]) for one in outages), *listed]
+        outages = [
+            one._replace(severity=severities[one.subject], part_of=covered_by.get(one.subject))
+            for one in outages
+        ]
+        return [*outages, *listed]
+
+    def _covering_outage(self, outage: _Outage) -> str | None:
+        """Return the subject of the later outage that took down all names of this one, or None."""
+        if len(outage.down) < len(outage.names) or self._names_shared(outage) != [*outage.down]:
+            return None
+        subjects = {self._newest_outage(name) for name in outage.down}
+        return subjects.pop() if len(subjects) == 1 and outage.subject not in subjects else None
+
+    def _names_shared(self, outage: _Outage) -> list[str]:
+        """Return the outage's names that are down and also have failures in other outages."""
+        return [n for n in outage.down if len(outage.names[n]) < len(self._failed_addresses[n])]
+
+    def _as_reported(self, outage: _Outage) -> _Outage:
+        """Return the failures that an outage's alert describes.
+
+        Only the newest outage of a name reports that it is down, and then includes the name's
+        earlier failures.
+        """
+        if not (shared := self._names_shared(outage)):
+            return outage
+        reported = outage.restricted_to(outage.names)
+        for name in shared:
+            if self._newest_outage(name) != outage.subject:
+                del reported.down[name]
+                continue
+            outages = dict.fromkeys(one.outage for one in self._failed_addresses[name].values())
+            reported.put(name, [loss for one in outages for loss in one.names[name]], down=True)
+            reported.newest_mono = reported.first_mono  # Its duration omits the earlier failures.
+        return reported
 
     def _causing_outage(self, row: StatusAlert, held: Mapping[str, HeldChange]) -> str | None:
         """Return the subject of the outage that caused this alert, or None."""
@@ -308,6 +347,7 @@ class OutageGrouper:
                     continue
                 if not ours.ids or ours.ids[-1] != question.id:
                     ours.ids.append(question.id)
+                    ours.changes[question.lb] += 1
                 ours.held[question.lb] += one.endpoints
         return waiting
 
@@ -315,6 +355,7 @@ class OutageGrouper:
         self, outage: _Outage, waiting: _HeldWithdrawals, settings: Settings, blocker: Blocker
     ) -> StatusAlert:
         """Build an outage's alert, key facts first because narrow terminals truncate it."""
+        outage = self._as_reported(outage)
         text = _OutageText(outage, self._views, waiting, blocker)
         mentioned = _shown_names(outage.down or outage.names)
         link = ". There is"
@@ -356,9 +397,9 @@ class _OutageText:
         if len(counts) == 1:
             text = failed + self._status(outage, limit)
         else:
-            cause = self._cause(outage)
+            cause, held = self._cause(outage), self._held_changes(outage) + limit
             text = f"{failed}; " + _join(
-                [_describe_status_of_some(*one, limit, cause) for one in counts.items()]
+                [_describe_status_of_some(*one, held, cause) for one in counts.items()]
             )
         if outage.down:
             is_in_dns = not outage.fates.keys().isdisjoint(_WHY_PUBLISHED)
@@ -382,6 +423,13 @@ class _OutageText:
             head = where = ""
             if part.down:
                 head = f"{listed} {explanations.is_or_are(names)} down: "
+            elif outage.down and self._is_degraded_by_withdrawal(part):
+                what = f"{part.endpoints} endpoints were"
+                if _is_of_one_address(part):
+                    what = f"{next(iter(part.addresses)).removesuffix('.')} was"
+                verb = explanations.is_or_are(names)
+                sentences.append(f"{listed} {verb} degraded ({what} withdrawn)")
+                continue
             elif len(groups) > 1:
                 head = f"{'In' if sentences else 'in'} {listed}, "
             else:
@@ -400,14 +448,27 @@ class _OutageText:
         verb = explanations.is_or_are(down)
         return f"{_list_names(down)} {verb} down, and more names are affected. In total, {text}"
 
+    def _is_degraded_by_withdrawal(self, part: _Outage) -> bool:
+        """Return whether all failed addresses were withdrawn, and all names are only degraded."""
+        states = {self.views[name].state for name in part.names}
+        return states == {"degraded"} and part.fates.keys() == {"withdrawn"}
+
+    def _held_changes(self, part: _Outage) -> str:
+        """Return `` in N changes`` if the held withdrawals do not have one change each."""
+        held = self.waiting.held
+        changes = sum(self.waiting.changes[name] for name in held if name in part.names)
+        if changes == sum(number for name, number in held.items() if name in part.names):
+            return ""
+        return f" in {explanations.plural(changes, 'change')}"
+
     def _failures(self, part: _Outage, *, where: str = "", total: int = 0) -> str:
         """Say which endpoints failed, of ``total`` or else of those of the affected names."""
         is_seen = part.first_mono > -math.inf
         address, name = next(iter(part.addresses)), next(iter(part.names))
         if _is_of_one_address(part):
-            verb = "failed" if is_seen else "was down when first checked"
+            verb = "failed" if is_seen else "has been down since checks began"
             if len(part.names) == 1 and _is_flapping(address, self.views[name]):
-                verb = "failed again soon after recovering"
+                verb = "failed again"
             return f"{address.removesuffix('.')}{where} {verb}"
         total = total or sum(self.views[name].total for name in part.names)
         some = f"{part.endpoints} of {total}"
@@ -417,7 +478,8 @@ class _OutageText:
             where += f" (all at {address.removesuffix('.')})"
         elif len(part.sites) == 1 and (site := next(iter(part.sites))):
             where += f" (all at site {site})"
-        return f"{some} endpoints{where} {'failed' if is_seen else 'were down when first checked'}"
+        verb = "failed" if is_seen else "have been down since checks began"
+        return f"{some} endpoints{where} {verb}"
 
     def _status(self, part: _Outage, limit: str = " (withdrawal limit exceeded)") -> str:
         """Return the rest of a sentence about failures, e.g. `` and were withdrawn from DNS``.
@@ -428,6 +490,7 @@ class _OutageText:
         if len(counts) == 1:
             (status,) = counts
             return _describe_common_status(status, limit, cause, is_one=_is_of_one_address(part))
+        limit = self._held_changes(part) + limit
         for status in ("held", "rejected"):
             if status in counts:
                 return f"; {_describe_status_of_some(status, counts[status], limit, cause)}"
@@ -524,12 +587,15 @@ def _dns_status(
 def _describe_common_status(status: str, limit: str, cause: str, *, is_one: bool) -> str:
     """Describe the DNS status that all failed endpoints share."""
     was, is_, its = ("was", "is", "its") if is_one else ("were", "are", "their")
+    if status == "unknown":
+        return ""
+    if status == "all-down" and not is_one:
+        return "; their addresses stay in DNS as a last resort"
     return {
         "withdrawn": f" and {was} withdrawn from DNS",
         "held": f", but {its} withdrawal is held for approval{limit}",
         "rejected": f" but {is_} still in DNS, because an operator rejected {its} withdrawal",
         "absent": f" and {is_} not in DNS",
-        "unknown": "; the current DNS records are unknown",
     }.get(status) or f" but {is_} still in DNS{_WHY_PUBLISHED[status] or cause}"
 
 

@@ -82,14 +82,13 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         ]
         ttl_min = settings.provider_of(view.name).capabilities.ttl_min
         ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
-        if view.published and (slow := long_ttl(view.name, lb.policy, view.ttl, ttl_min)):
+        # An external edit that dnslb is about to revert neither raises nor resolves this alert.
+        is_reverted = lb.policy.keeps_ttl and settings.drift == "restore"
+        ttl = (view.owned_ttl if is_reverted else None) or view.ttl
+        if view.published and (slow := long_ttl(view.name, lb.policy, ttl, ttl_min)):
             rows.append(StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend))
     if view.state == "down":
-        text = f"{view.name} is down: {view.sentence}"
-        # The sentence already says what DNS has if that is nothing, or exactly what is kept.
-        is_kept = view.rule == "keep" and set(view.published or ()) == set(view.desired)
-        if (view.published or view.desired) and not is_kept:
-            text += published_suffix(view)
+        text = f"{view.name} is down: {_describe_all_down(view)}"
         rows.append(StatusAlert.new("critical", "all-down", view.name, text, next_step))
     elif view.unserved:
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
@@ -125,6 +124,22 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
     return rows
 
 
+def _describe_all_down(view: LoadBalancerView) -> str:
+    """Say why a name is down, and what DNS has for it."""
+    if view.unserved:
+        return "no endpoint is healthy"
+    published, desired = set(view.published or ()), set(view.desired)
+    # The sentence already says what DNS has if that is nothing, or exactly what is kept.
+    if published == desired and (view.rule == "keep" or not published):
+        return view.sentence
+    if view.rule == "keep" and view.published and published < desired:
+        # The sentence describes a write that is still pending.
+        shown = explanations.join_limited(view.published, 3)
+        stay = "stays" if len(published) == 1 else "stay"
+        return f"no endpoint is healthy; {shown} {stay} in DNS as a last resort"
+    return view.sentence + published_suffix(view)
+
+
 def published_suffix(view: LoadBalancerView) -> str:
     """Return a closing clause on what DNS has for a name that is down, or "" if that is unknown."""
     if view.published is None or view.unserved:
@@ -132,11 +147,8 @@ def published_suffix(view: LoadBalancerView) -> str:
     if not view.published:
         return "; the name has no record of its own in DNS"
     shown = explanations.join_limited(view.published)
-    if set(view.published) < set(view.desired):
-        stay = "stays" if len(view.published) == 1 else "stay"
-        return f"; the DNS update is pending, and {shown} {stay} in DNS"
     if set(view.published) != set(view.desired):
-        return f"; the DNS update is pending, so DNS still has {shown}"
+        return f"; until the update is written, DNS has {shown}"
     return f"; DNS {'still' if view.rule == 'keep' else 'now'} has {shown}"
 
 

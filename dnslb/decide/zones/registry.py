@@ -584,28 +584,28 @@ class ZoneRegistry:
         if zone is None:
             search = self._lookups.get(name)
             if search is not None and search.trouble is not None:
-                return f"zone lookup failed: {search.trouble.error.rstrip('.')}"
+                return f"the zone lookup failed: {search.trouble.error.rstrip('.')}"
             return "the provider has no zone for it" if search and search.missing else ""
         if zone.missing:
             return f"zone {zone.name} no longer exists at the provider"
         if name in zone.came_from:
-            return f"it has moved to zone {zone.name}, which could not be read yet"
+            return f"the name has moved to zone {zone.name}, which could not be read yet"
         if name in zone.hidden:
-            return f"it belongs to another zone, not to {zone.name}"
+            return f"the name belongs to another zone, not to {zone.name}"
         lb = self._settings.by_name.get(name)
         if lb is not None and lb.policy.is_cname:
             if any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
-                return "it has address records instead of a CNAME"
+                return "the name has address records instead of a CNAME"
             if (name, CNAME) in zone.rrsets:
                 return ""
             if (blocker := zone.blockers.get(RRsetKey(name, CNAME))) and blocker.is_conflict:
-                return "it cannot hold a CNAME"
+                return "the name cannot hold a CNAME"
         if name in zone.cnames:
             is_blocked = any((name, rtype) in zone.blockers for rtype in ADDRESS_RTYPES)
             if is_blocked and (name, CNAME) not in zone.rrsets:
                 # The record may have a provider-specific type, such as ALIAS or LUA.
-                return "it has a record that cannot coexist with address records"
-            return f"it is a CNAME to {zone.cnames[name]}"
+                return "the name has a record that cannot coexist with address records"
+            return f"the name is a CNAME to {zone.cnames[name].removesuffix('.')}"
         return ""
 
     def _keys_of(self, name: str) -> list[RRsetKey]:
