@@ -129,10 +129,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "sync": (
         (
-            "dnslb compares the provider's records with the desired records. Without arguments, "
-            "it reads all zones. It exits with 0 once the daemon has accepted the request, even "
-            "if a zone cannot be read or updated. To detect that in a script, run dnslbctl --json "
-            "status against the leader afterwards, and check that every zones[].error is null."
+            "Without arguments, it reads all zones. It exits with 0 even if a zone cannot be read "
+            "or updated; in scripts, check zones[].error in dnslbctl --json status on the leader."
         ),
         "sync example.org",
     ),

@@ -26,8 +26,7 @@ CLOSING = (
     f"{PROGRAM} COMMAND --help describes a command, with examples.",
     "exit codes: 0 success, 1 refused or failed, 2 usage error, 3 daemon unreachable,",
     "4 no leader within the timeout, 5 output could not be written",
-    "An accepted command exits with 0 even if DNS cannot be updated afterwards;",
-    "in scripts, use drain --wait and clear --wait, and see sync --help.",
+    "Exit code 0 means accepted. To wait for DNS, use drain --wait or clear --wait.",
 )
 
 

@@ -8,7 +8,14 @@ from typing import Any, TypeVar
 
 from dnslb.config.arguments import format_flag, scan_arguments, unknown_flag_error
 from dnslb.config.config import FLAGS_BY_NAME
-from dnslb.config.errors import ConfigProblems, FromFlag, Problem, ProblemCollector, describe_found
+from dnslb.config.errors import (
+    COMMAND_LINE,
+    ConfigProblems,
+    FromFlag,
+    Problem,
+    ProblemCollector,
+    describe_found,
+)
 from dnslb.config.flag_types import Flag
 from dnslb.config.raw_and_parsed_values import RawValue, SettingValues, read_value
 from dnslb.errors import DnslbError
@@ -53,7 +60,7 @@ class Arguments:
         """Return the only positional argument. Raises `DnslbError` if there is not exactly one."""
         if len(self.words) != 1:
             extra = describe_found(self.words[1]) if self.words else "found nothing"
-            raise DnslbError(f"expected one {what}, {extra}; usage: {usage}")
+            raise DnslbError(f"expected one {what}, {extra}\nusage: {usage}")
         return self.words[0]
 
 
@@ -86,16 +93,16 @@ def parse_arguments(
             if argument.value == "" and takes_empty:
                 continue
             if not argument.value:
-                raise DnslbError(f"{argument.written_name} needs a value; usage: {usage}")
+                raise DnslbError(f"{argument.written_name} needs a value\nusage: {usage}")
             texts.setdefault(argument.name, []).append(argument.value)
         elif argument.flag is not None or (leaves_mistakes and not argument.name):
             flags += argument.written
         elif not argument.name:
             words += argument.written
         elif leaves_mistakes:
-            unknown.append(Problem("command line", unknown_flag_error(argument, known)))
+            unknown.append(Problem(COMMAND_LINE, unknown_flag_error(argument, known)))
         else:
-            raise DnslbError(unknown_flag_error(argument, known, f"; usage: {usage}"))
+            raise DnslbError(unknown_flag_error(argument, known, f"\nusage: {usage}"))
     values, findings = SettingValues(), ProblemCollector()
     for name, given in texts.items():
         read_value(own[name], RawValue(tuple(given), FromFlag(name)), values, {}, findings)

@@ -98,7 +98,7 @@ def run(argv: Sequence[str]) -> int:
     """Print the completion script for a shell. Raises `DnslbError` for an unknown shell."""
     if len(argv) != 1 or argv[0] not in SCRIPTS:
         raise DnslbError(
-            f"specify which shell to print the completion script for; usage: {COMPLETION.usage}"
+            f"specify which shell to print the completion script for\nusage: {COMPLETION.usage}"
         )
     print(SCRIPTS[argv[0]].strip("\n"))
     return 0

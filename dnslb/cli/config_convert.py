@@ -27,7 +27,7 @@ def run(argv: Sequence[str]) -> int:
     if verb != "convert":
         raise DnslbError(
             "the only subcommand of 'dnslb config' is "
-            f"convert{f', not {verb[:80]!r}' if verb else ''}; usage: {USAGE}"
+            f"convert{f', not {verb[:80]!r}' if verb else ''}\nusage: {USAGE}"
         )
     given = parse_arguments(rest, (OUTPUT, CONVERT_OWNER_ID), USAGE, of_daemon=False)
     given.reject_repeated_options()

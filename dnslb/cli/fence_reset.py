@@ -42,7 +42,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     Raises `DnslbError` if the operator does not confirm or the provider fails.
     """
     if argv[:1] != ["reset"]:
-        raise DnslbError(f"unknown or missing subcommand of 'dnslb fence'; usage: {USAGE}")
+        raise DnslbError(f"unknown or missing subcommand of 'dnslb fence'\nusage: {USAGE}")
     wanted = parse_arguments(argv[1:], (YES, ALL), USAGE)
     if wants_all_zones(wanted, USAGE):
         return _reset_all(wanted, environ)

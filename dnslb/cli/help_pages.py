@@ -65,9 +65,8 @@ PLAN = HelpPage(
     "for --apply.\n\n"
     "Exits with 0 if nothing would change, 2 if something would, and 1 if no plan can be computed. "
     "With --apply, it exits with 0 once DNS matches the plan.\n\n"
-    "The exit code does not report problems that prevent updates, such as a missing zone or a zone "
-    "with another owner. To detect those in a script, use --json, and check that no entry in "
-    '"problems" has the severity "critical".',
+    "A missing zone or a zone with another owner does not change the exit code. In scripts, use "
+    '--json and look for "problems" with the severity "critical".',
     ("dnslb plan --config dnslb.toml", "dnslb plan --config dnslb.toml --apply b387be24e8e5"),
     (options.CONFIG, options.JSON, options.APPLY),
     takes_daemon_flags=True,
@@ -120,7 +119,7 @@ CLUSTER = HelpPage(
 CLUSTER_NEW = HelpPage(
     "cluster new",
     "ID=HOST[:PORT]... --config FILE [--agent ID=HOST ...] [--dir DIR]",
-    "create a CA, and each host's configuration and keys",
+    "create a CA, and a host file for each host",
     "Create a CA, unless there is one, and write one host file (ID.dnslb) per host to the current "
     "directory. A host file bundles that host's configuration, certificate and private keys. Copy "
     "it only to its own host, and run 'dnslb cluster join' there.",
@@ -131,7 +130,7 @@ CLUSTER_NEW = HelpPage(
 CLUSTER_JOIN = HelpPage(
     "cluster join",
     "FILE [--listen HOST[:PORT]] [--dir DIR]",
-    "set up this host from its ID.dnslb file, and start dnslb",
+    "set up this host from its host file, and start dnslb",
     "Install the configuration, certificate and keys from a host file (ID.dnslb), and start the "
     "service. If this host is already set up with that ID, only its certificates are renewed; its "
     "configuration and secrets are kept.",
@@ -142,7 +141,7 @@ CLUSTER_JOIN = HelpPage(
 CLUSTER_ADD = HelpPage(
     "cluster add",
     "ID=HOST[:PORT]... [--agent ID=HOST ...] [--config FILE] [--dir DIR]",
-    "create ID.dnslb files for additional hosts",
+    "create host files for additional hosts",
     "Create host files (ID.dnslb) for additional members or agents, and print the steps that add "
     "them to the running cluster.",
     ("dnslb cluster add d=10.0.0.4 e=10.0.0.5",),
@@ -152,7 +151,7 @@ CLUSTER_ADD = HelpPage(
 CLUSTER_RENEW = HelpPage(
     "cluster renew",
     "[ID ...] [--config FILE] [--dir DIR]",
-    "recreate ID.dnslb files with new certificates",
+    "recreate host files with new certificates",
     "Renew the certificates of the given hosts (default: all). This recreates each host's file "
     "(ID.dnslb); install it on that host with 'dnslb cluster join'.",
     ("dnslb cluster renew", "dnslb cluster renew a"),
@@ -162,7 +161,7 @@ CLUSTER_RENEW = HelpPage(
 CLUSTER_MOVE = HelpPage(
     "cluster move",
     "ID=HOST[:PORT]... [--config FILE] [--dir DIR]",
-    "change a host's address, and recreate its ID.dnslb file",
+    "change a host's address, and recreate its host file",
     "Change the addresses of the given hosts in cluster.json, recreate their files (ID.dnslb), "
     "and print the steps that apply the change to the running cluster.",
     ("dnslb cluster move b=10.1.0.2",),

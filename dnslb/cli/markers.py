@@ -213,7 +213,7 @@ def wants_all_zones(wanted: Arguments, usage: str) -> bool:
     if not wanted[ALL]:
         return False
     if wanted.words:
-        raise DnslbError(f"give either a zone or --all, not both; usage: {usage}")
+        raise DnslbError(f"give either a zone or --all, not both\nusage: {usage}")
     return True
 
 

@@ -52,12 +52,12 @@ def run(argv: Sequence[str]) -> int:
 def _init(given: Arguments) -> None:
     if given.words:
         raise DnslbError(
-            f"pki init takes no name, {describe_found(given.words[0])}; usage: {USAGE['init']}"
+            f"pki init takes no name, {describe_found(given.words[0])}\nusage: {USAGE['init']}"
         )
     of_others: tuple[Flag[Any], ...] = (HOSTS, ROLE)
     for option in of_others:
         if given[option]:
-            raise DnslbError(f"pki init does not take --{option.name}; usage: {USAGE['init']}")
+            raise DnslbError(f"pki init does not take --{option.name}\nusage: {USAGE['init']}")
     directory = given[PKI_DIRECTORY]
     files = create_ca(directory, given[VALID_DAYS] or CA_DAYS, wall_s())
     print(f"Created {files.cert}. Every member, agent and dnslbctl user needs a copy.")

@@ -56,7 +56,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         )
     wanted = parse_arguments(argv[1:], (DEAD, FROM_SNAPSHOT), USAGE)
     if wanted.words:
-        raise DnslbError(f"unexpected argument {wanted.words[0][:80]!r}; usage: {USAGE}")
+        raise DnslbError(f"unexpected argument {wanted.words[0][:80]!r}\nusage: {USAGE}")
     dead = wanted[DEAD]
     config = load_command_config(wanted.flags, environ)
     if config.raft is None:

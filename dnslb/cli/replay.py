@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from dnslb.api.codec import Malformed, to_time
+from dnslb.api.legacy_text import change_event, change_in_past_tense
 from dnslb.cli.arguments import Arguments, parse_arguments
 from dnslb.cli.help_pages import REPLAY
 from dnslb.cli.options import EXACT, JOURNAL, JSON, SINCE
@@ -40,7 +41,7 @@ def run(argv: Sequence[str]) -> int:
     """
     wanted = parse_arguments(argv, (SINCE, JOURNAL, JSON, EXACT), USAGE)
     if wanted.words:
-        raise DnslbError(f"unexpected argument {wanted.words[0][:80]!r}; usage: {USAGE}")
+        raise DnslbError(f"unexpected argument {wanted.words[0][:80]!r}\nusage: {USAGE}")
     if wanted[EXACT] and (wanted[SINCE] or wanted[JSON]):
         raise DnslbError("--exact cannot be combined with --since or --json")
     with translate_read_errors():
@@ -94,8 +95,10 @@ def existing_journal(config: Config) -> Path:
     directory = config.state_dir / DIRECTORY
     if not list_journal_files(directory):
         raise DnslbError(
-            f"this command needs the daemon's journal, but there is none in {directory}; run the "
-            "daemon first, or check state-dir and journal-max-age"
+            f"no journal in {directory}; start the daemon first, or check that state-dir is its "
+            "state directory"
+            if config.journal_s_max
+            else f"no journal in {directory}, because it is disabled; set journal-max-age"
         )
     return directory
 
@@ -165,7 +168,9 @@ def _print_comparison(rows: Sequence[ChangeComparison], since_wall: float) -> No
             "journal" if row.retold_wall is None else "replay" if row.real_wall is None else "both"
         )
         later = "" if row.later_s is None else f"{round(row.later_s, 1) + 0.0:+.1f} s"
-        print(f"{to_time(row.wall)}  {who:7}  {later:>13}  {row.key!s:{width}}  {row.reason}")
+        change = change_in_past_tense(change_event(row.key, row.reason))
+        change = change.removeprefix(change_event(row.key, ""))
+        print(f"{to_time(row.wall)}  {who:7}  {later:>13}  {row.key!s:{width}}  {change}")
     both = sum(None not in (row.real_wall, row.retold_wall) for row in rows)
     real = sum(row.retold_wall is None for row in rows)
     print(

@@ -34,7 +34,7 @@ def run(argv: Sequence[str]) -> int:
     wanted = parse_arguments(argv, (DOWN,), USAGE)
     subjects = wanted[DOWN]
     if not subjects:
-        raise DnslbError(f"--down is required; usage: {USAGE}")
+        raise DnslbError(f"--down is required\nusage: {USAGE}")
     config = load_command_config(wanted.flags)
     wall = wall_s()
     with translate_read_errors():
@@ -112,4 +112,6 @@ def _print_time_breakdown(outage: SimulatedOutage, written: DnsUpdateTime | None
         )
     else:
         measured = plural(written.measured, "change")
-        print(f"  DNS write  {written.span} (from the last {measured}, including any retries)")
+        print(
+            f"  DNS write  {written.span} (from the last {measured}, including pauses and retries)"
+        )

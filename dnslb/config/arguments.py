@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from dnslb.config.errors import (
+    COMMAND_LINE,
     FromFlag,
     ProblemCollector,
     closest_match,
@@ -118,7 +119,7 @@ def read_arguments(
         if not name:
             _report_stray_argument(argument.written[0], before, findings)
         elif flag is None:
-            findings.error("command line", unknown_flag_error(argument, flags))
+            findings.error(COMMAND_LINE, unknown_flag_error(argument, flags))
         elif value is None:
             findings.error(
                 _origin(argument).place(), f"missing value; expected {flag.kind.expected}"
@@ -160,7 +161,7 @@ def _report_stray_argument(
         )
     else:
         findings.error(
-            "command line", f"expected a flag, {describe_found(text)}{lookalike_hint(text)}"
+            COMMAND_LINE, f"expected a flag, {describe_found(text)}{lookalike_hint(text)}"
         )
 
 

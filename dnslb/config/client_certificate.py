@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from dnslb.config.errors import cannot_read
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import ClientCertificate
 from dnslb.net.file_io_timeouts import read_file
@@ -25,7 +26,7 @@ def read_client_certificate(crt: Path | None, key: Path | None) -> ClientCertifi
             content = read_file(path, PEM_BYTES_MAX)
         except (OSError, ValueError) as error:
             why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
-            raise InvalidValue(f"{str(path)!r} cannot be read: {why}") from error
+            raise InvalidValue(cannot_read(repr(str(path)), why)) from error
         if f"{label}-----".encode() not in content:
             hint = "; set client-key" if key is None and label == "PRIVATE KEY" else ""
             raise InvalidValue(f"{str(path)!r} contains no PEM {label.lower()}{hint}")

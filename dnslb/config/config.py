@@ -106,8 +106,8 @@ class Config:
         "agent",
         list_of(AGENT_NAME),
         (),
-        "an agent that votes on endpoint health; may be repeated, and is required with --etcd "
-        "or --healthd-listen. This instance runs health checks only if its own name is listed",
+        "an agent that votes on endpoint health; may be repeated. Required with --etcd or "
+        "--healthd-listen. This instance runs health checks only if it is listed",
         "with Raft, all voters; otherwise, this instance",
         live=True,
         toml_key="agents",
@@ -133,8 +133,7 @@ class Config:
         None,
         "minimum interval between two updates of the same zone; the first change is written "
         "immediately",
-        "1s; with autodns, derived from its rate limit; with bind, 50ms, rising to 1s during "
-        "a burst of changes; with file, the same as bind if no reload command is set",
+        "1s; often less with bind and file; with autodns, set by its rate limit",
         live=True,
     )
     download_interval_s: Flag[float] = Flag(
@@ -178,9 +177,9 @@ class Config:
         "state-dir",
         PATH,
         None,
-        "directory for persistent state, such as overrides, approvals and the journal",
-        "with raft, always RAFT-DIR/ID; otherwise /var/lib/dnslb if writable, or else "
-        "$XDG_STATE_HOME/dnslb",
+        "directory for persistent state, such as overrides, approvals and the journal. Raft "
+        "members always use RAFT-DIR/ID",
+        "/var/lib/dnslb if writable, otherwise $XDG_STATE_HOME/dnslb",
     )
     report_max_age_s: Flag[float] = Flag(
         "report-max-age",
@@ -537,7 +536,7 @@ class EtcdConfig:
         "etcd-interval-monitoring",
         duration(1, INTERVAL_S_MAX),
         10.0,
-        "how often dnslb verifies the list of health checks that it keeps in etcd; capped at 10s",
+        "how often to check that etcd still has the current health check definitions; at most 10s",
     )
     ca: Flag[Path | None] = Flag(
         "etcd-ca",
@@ -582,8 +581,8 @@ class RaftConfig:
         "raft-listen",
         host_port(),
         None,
-        "the address to listen on for Raft, if it differs from --raft-address (such as behind NAT)",
-        "the value of --raft-address; if that is a host name, listen on all interfaces",
+        "the local address to listen on for Raft, such as behind NAT",
+        "--raft-address, or all interfaces if that is a host name",
     )
     directory: Flag[Path] = Flag(
         "raft-dir",
@@ -611,8 +610,7 @@ class RaftConfig:
         "raft-new-epoch",
         SWITCH,
         False,
-        "let a newly bootstrapped cluster take over zones whose ownership marker was written "
-        "by an earlier installation with the same owner ID",
+        "let a new cluster take over the zones of an earlier installation with the same owner ID",
     )
     profile: Flag[str] = Flag(
         "raft-profile",

@@ -18,6 +18,8 @@ from dnslb.config.typo_antonyms import are_opposites
 from dnslb.errors import ConfigError
 
 PROBLEMS_MAX = 1000
+COMMAND_LINE = "command line"
+"""The location of an argument that belongs to no known flag. Only JSON output shows it."""
 _VALUE_SHOWN_LENGTH_MAX = 80
 _LINE = re.compile(r":([0-9]+)(?:: |\Z)")
 _BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
@@ -37,9 +39,12 @@ class Problem(NamedTuple):
 
     The text output names it instead of ``place``, which is the key's flag.
     """
+    is_self_contained: bool = False
+    """Whether the text output omits ``place``, because the sentence is clear without it."""
 
     def __str__(self) -> str:
-        place = self.file or self.place
+        is_omitted = self.is_self_contained or self.place == COMMAND_LINE
+        place = "" if is_omitted else self.file or self.place
         return f"{place}: {self.sentence}" if place else self.sentence
 
 
@@ -83,8 +88,12 @@ class ProblemCollector:
         """The path of the configuration file, if there is one."""
 
     def error(self, place: str, sentence: str, file: str = "") -> None:
+        self.add(Problem(place, sentence, file))
+
+    def add(self, problem: Problem) -> None:
+        """Record ``problem`` as an error."""
         if len(self._problems) < PROBLEMS_MAX:
-            self._problems[Problem(place, sentence, file)] = None
+            self._problems[problem] = None
         else:
             self._omitted_count += 1
 
@@ -160,6 +169,12 @@ def _relative_path_warnings(paths: Mapping[str, Path]) -> Iterator[str]:
 def _line_number(problem: Problem) -> int:
     match = _LINE.search(problem.place)
     return int(match[1]) if match else 0
+
+
+def cannot_read(what: object, why: object) -> str:
+    """Return the error for an unreadable file. ``why`` is usually the system's error text."""
+    reason = str(why)
+    return f"cannot read {what} ({reason[:1].lower()}{reason[1:]})"
 
 
 def describe_found(value: object) -> str:

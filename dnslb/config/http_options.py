@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from dnslb.config.errors import cannot_read
 from dnslb.config.flag_types import SensitiveValueError, ValueKind, list_of
 from dnslb.config.value_parsing import Secret, is_world_readable, read_secret
 from dnslb.errors import InvalidValue
@@ -145,7 +146,7 @@ def read_ca(path: Path) -> tuple[SourcedValue, str | None]:
         content = read_file(path, CA_BYTES_MAX)
     except (OSError, ValueError) as error:
         why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
-        raise InvalidValue(f"{str(path)!r} cannot be read: {why}") from error
+        raise InvalidValue(cannot_read(repr(str(path)), why)) from error
     if len(content) > CA_BYTES_MAX:
         raise InvalidValue(f"{str(path)!r} is larger than {CA_BYTES_MAX} bytes")
     pem = b"\n".join(_CERTIFICATE.findall(content)).decode("ascii")

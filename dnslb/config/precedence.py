@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from dnslb.config.arguments import read_arguments
 from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, BindConfig, Config
-from dnslb.config.errors import FromVariable, KeyPath, Problem, ProblemCollector
+from dnslb.config.errors import FromVariable, KeyPath, Problem, ProblemCollector, closest_match
 from dnslb.config.octodns_table import OWN_PREFIX
 from dnslb.config.raw_and_parsed_values import RawValue, SettingValues, read_value
 from dnslb.config.table_keys import DEFAULT_KEYS, GUARD_KEYS, KEYS, unknown_key_hint
@@ -42,6 +42,8 @@ def gather_values(
         read_value(Config.source, cfg, values, environ, findings)
         values.document = _read_file(values, findings)
     by_file = _file_flags(values.document, findings) if values.document else {}
+    if values.document is not None:
+        values.broken.update(_mistyped_flags(values.document) - by_file.keys() - named.keys())
     for flag in FLAGS:
         if flag is Config.source:
             continue
@@ -61,7 +63,7 @@ def _read_file(values: SettingValues, findings: ProblemCollector) -> Document | 
         return None
     document = read_document(str(path))
     if isinstance(document, Problem):
-        findings.error(*document)
+        findings.add(document)
         values.broken.update(flag.name for flag in FLAGS)
         return None
     return document
@@ -85,6 +87,17 @@ def _file_flags(document: Document, findings: ProblemCollector) -> dict[str, Raw
             FLAGS_BY_KEY[str(path[-1])].name, RawValue((value,), FromFile(document, path))
         )
     return given
+
+
+def _mistyped_flags(document: Document) -> set[str]:
+    """Return the names of the flags that unknown keys probably mean, which are then not missing."""
+    known = (*FLAGS_BY_KEY, *DEFAULT_KEYS, *TABLES)
+    meant = (
+        FLAGS_BY_NAME.get(key) or FLAGS_BY_KEY.get(closest_match(key, known) or "")
+        for key, value in document.values.items()
+        if key not in known and key not in KEYS and not isinstance(value, dict)
+    )
+    return {flag.name for flag in meant if flag is not None}
 
 
 def _pop_misplaced_keys(document: Document) -> list[tuple[KeyPath, object]]:

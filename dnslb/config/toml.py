@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from dnslb.config.errors import KeyPath, Problem, format_key_path, lookalike_hint
+from dnslb.config.errors import KeyPath, Problem, cannot_read, format_key_path, lookalike_hint
 from dnslb.net.file_io_timeouts import decode_text, read_file
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
@@ -24,7 +24,7 @@ def read_document(path: str) -> Document | Problem:
     try:
         content = read_file(path, FILE_BYTES_MAX)
     except OSError as error:
-        return Problem(name, f"cannot be read: {error.strerror or error}")
+        return Problem(name, cannot_read(name, error.strerror or error), is_self_contained=True)
     if len(content) > FILE_BYTES_MAX:
         return Problem(name, f"is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
     try:

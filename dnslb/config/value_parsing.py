@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NoReturn
 
+from dnslb.config.errors import cannot_read
 from dnslb.errors import InvalidValue
 from dnslb.net.file_io_timeouts import call_with_timeout, decode_text, read_file
 
@@ -160,7 +161,7 @@ def _from_file(path: str) -> str:
         content = read_file(path, SECRET_BYTES_MAX)
     except (OSError, ValueError) as error:
         why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
-        raise InvalidValue(f"secret file {path!r} cannot be read: {why}") from None
+        raise InvalidValue(cannot_read(f"the secret file {path!r}", why)) from None
     if len(content) > SECRET_BYTES_MAX:
         raise InvalidValue(f"secret file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
     try:

@@ -35,10 +35,8 @@ def find_config_warnings(
     if address := next((one for one in addresses if one in LOCAL_ONLY_ADDRESSES), None):
         yield ConfigWarning(
             "loopback-published",
-            f"{lb.name} is configured to publish {address}, which points clients to their "
-            "own machines",
-            "give each endpoint an address that clients can reach, such as { monitor = "
-            '"http://127.0.0.1:8080/", address = "192.0.2.1" }',
+            f"{lb.name} is configured to publish {address}, which clients cannot reach",
+            'write each endpoint as { monitor = "URL", address = "PUBLIC_IP" }',
         )
     for source in lb.sources:
         place = source.place.removesuffix(".")

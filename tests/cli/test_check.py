@@ -68,7 +68,7 @@ def test_configuration_file_is_accepted_as_positional_argument(
     assert run(["dnslb.toml", "-instance-id", "two", "--json"], {}) == 0
     assert json.loads(capsys.readouterr().out)["summary"]["instance_id"] == "two"
     assert run(["none.toml"], {}) == 1
-    assert "error: none.toml: cannot be read: No such file" in capsys.readouterr().err
+    assert "error: cannot read none.toml (no such file" in capsys.readouterr().err
 
 
 def test_check_creates_no_socket_or_state_directory(file: Path, tmp_path: Path) -> None:

@@ -51,7 +51,7 @@ def test_version_prints_name_and_version(argv: list[str], capsys: Captured) -> N
         (["chek"], "unknown command 'chek'; did you mean check?"),
         (["\x1b[31m"], "unknown command '\\x1b[31m'"),
         (["-bogus"], "unknown flag '-bogus'"),
-        (["check", "provider", "-cfg", "/nonexistent"], "/nonexistent: cannot be read"),
+        (["check", "provider", "-cfg", "/nonexistent"], "cannot read /nonexistent"),
     ],
 )
 def test_wrong_usage_is_exit_code_1(argv: list[str], told: str, capsys: Captured) -> None:

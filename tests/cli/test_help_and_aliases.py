@@ -102,7 +102,7 @@ def test_every_spelling_starts_the_daemon_with_the_file(
 def test_commands_accept_the_aliases_of_cfg(command: str, alias: str, capsys: Captured) -> None:
     assert run([*command.split(), alias, "missing.conf"]) == 1
     assert "missing.conf" in (error := capsys.readouterr().err)
-    assert "No such file" in error
+    assert "no such file" in error
 
 
 def test_config_is_neither_a_variable_nor_a_key(

@@ -54,7 +54,7 @@ PLACE = ZoneLocation("example.org", "named on this machine", (NameServer("127.0.
         (["www.example.org", "-o", "/no/f"], "/no/f cannot be written: there is no such directory"),
         (
             ["www.example.org", "-provider=autodns", "-autodns-password", "x"],
-            "--autodns-password: use env:NAME or file:PATH",
+            "--autodns-password must be env:NAME or file:PATH",
         ),
         (["www.example.org", "-o", "."], ". already exists; refusing to overwrite it"),
         (
@@ -131,8 +131,8 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
         visited("gone.example.org", DetectionResult("http", A, problem=Reason("refused"))),
     )
     assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
-    assert "new.example.org is not in DNS yet; enter the addresses of its servers" in text
-    assert "cannot auto-detect a health check for gone.example.org" in text
+    assert "new.example.org is not in DNS yet; add its servers' addresses" in text
+    assert "no HTTP response from gone.example.org on port 80 or 443 (connection refused)" in text
 
 
 def test_website_without_any_working_check_is_not_a_success() -> None:

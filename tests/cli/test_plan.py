@@ -37,7 +37,7 @@ def test_loopback_address_is_warned_about_once(
     settings = ["--election=singleton", "--provider=file", "--verify-servers=off"]
     places = [f"--file-dir={tmp_path}", f"--state-dir={tmp_path}"]
     assert run([*settings, *places, "--lb=www.example.org=none://127.0.0.1:80"]) == 0
-    assert "".join(capsys.readouterr()).count("points clients to their own machines") == 1
+    assert "".join(capsys.readouterr()).count("which clients cannot reach") == 1
 
 
 def test_plan_does_not_wait_for_a_down_endpoint() -> None:

@@ -392,8 +392,8 @@ def test_octodns_table_errors_do_not_show_values(loader: Loader) -> None:
         "dnslb.toml:2: octodns.a: environment variable NOT_SET is unset or empty",
         "dnslb.toml:3: octodns.b: expected a string, found a date or time",
         (
-            "dnslb.toml:4: octodns.c.d: secret file '/nonexistent/x' cannot be read: "
-            "No such file or directory"
+            "dnslb.toml:4: octodns.c.d: cannot read the secret file '/nonexistent/x' "
+            "(no such file or directory)"
         ),
         "dnslb.toml:5: octodns.e: is nested more than 8 levels deep",
     ]
@@ -439,13 +439,13 @@ def test_verification_needs_a_verifiable_provider_or_explicit_servers(loader: Lo
 class TestFile:
     def test_missing_file_is_reported(self, loader: Loader) -> None:
         assert loader.problems(argv=["-cfg", str(loader.file)]) == [
-            "dnslb.toml: cannot be read: No such file or directory"
+            "cannot read dnslb.toml (no such file or directory)"
         ]
 
     def test_directory_as_file_is_reported_with_other_errors(self, loader: Loader) -> None:
         loader.file.mkdir()
         assert loader.problems(argv=["-cfg", str(loader.file), "-port", "x"]) == [
-            "dnslb.toml: cannot be read: Is a directory",
+            "cannot read dnslb.toml (is a directory)",
             "--port: expected a whole number from 0 to 65535, found 'x'",
         ]
 

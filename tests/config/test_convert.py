@@ -389,7 +389,7 @@ def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Ca
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        ((), "of 'dnslb config' is convert; usage"),
+        ((), "of 'dnslb config' is convert\nusage"),
         (("show",), "of 'dnslb config' is convert, not 'show'"),
         (("convert",), "expected one file, found nothing"),
         (("convert", "a", "b"), "expected one file, found 'b'"),
@@ -397,8 +397,8 @@ def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Ca
         (("convert", "a", "-o"), "-o needs a value"),
         (("convert", "a", "-o=x", "-o=y"), "-o is given 2 times"),
         (("convert", "a", "-owner-id", "x y"), "--owner-id: expected 1 to 63 letters"),
-        (("convert", "/nonexistent.yaml"), "/nonexistent.yaml: cannot be read: No such file"),
-        (("convert", "/"), "/: cannot be read: Is a directory"),
+        (("convert", "/nonexistent.yaml"), "cannot read /nonexistent.yaml (no such file"),
+        (("convert", "/"), "cannot read / (is a directory)"),
     ],
 )
 def test_invalid_usage_exits_with_an_error(

@@ -12,6 +12,12 @@ from dnslb.config.load import load_config
 from tests.config.loading import MINIMAL, Loader
 
 
+def test_mistyped_key_is_not_also_reported_as_missing(loader: Loader) -> None:
+    assert loader.problems('electon = "singleton"') == [
+        "dnslb.toml:1: electon: unknown key; did you mean election?"
+    ]
+
+
 def test_an_election_must_be_given(loader: Loader) -> None:
     assert loader.problems(argv=["-instance-id=one"]) == [
         (

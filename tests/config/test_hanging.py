@@ -51,7 +51,7 @@ def test_hanging_configuration_file_is_reported(
     pipe: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main.run(["-cfg", str(pipe), "-election=singleton", "--offline"], {}) == 1
-    assert f"{pipe}: cannot be read: {HUNG}" in capsys.readouterr().err
+    assert f"cannot read {pipe} ({HUNG}" in capsys.readouterr().err
     with pytest.raises(DnslbError, match=HUNG):
         convert.run(["convert", str(pipe)])
 

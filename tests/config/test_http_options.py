@@ -79,14 +79,14 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
             ".headers: 'A.env' is not a valid header name",
         ),
         ('body = "regex:"', ".body: the regular expression after regex: is empty"),
-        ('ca = "none.pem"', ".ca: 'none.pem' cannot be read: No such file or directory"),
+        ('ca = "none.pem"', ".ca: cannot read 'none.pem' (no such file or directory)"),
         ('ca = "/dev/null"', ".ca: '/dev/null' contains no PEM certificate"),
         ('server-name = "a b"', ".server-name: expected an IP address or a host name, found 'a b'"),
         (
             "expect = [200, 299, 401]",
             (
-                ".expect: expected pairs of lowest and highest status code, "
-                "such as [200, 299] or [204, 204], found [200, 299, 401]"
+                ".expect: expected one or more ranges of status codes, "
+                "such as [200, 299], found [200, 299, 401]"
             ),
         ),
     ],

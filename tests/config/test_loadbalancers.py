@@ -273,16 +273,13 @@ def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
         ("ttl = 1.5", f"ttl: expected {TTL}, found 1.5"),
         (
             "expect = [200]",
-            (
-                "expect: expected pairs of lowest and highest status "
-                "code, such as [200, 299] or [204, 204], found [200]"
-            ),
+            "expect: expected one or more ranges of status codes, such as [200, 299], found [200]",
         ),
         (
             "expect = [299, 200]",
-            "expect: expected pairs of lowest and highest status code, such as [200, 299]",
+            "expect: expected one or more ranges of status codes, such as [200, 299]",
         ),
-        ("expect = 200", "expect: expected pairs of lowest and highest status code"),
+        ("expect = 204", "expect: expected a range of status codes, such as [200, 299]; for 204 "),
         ("expect = [99, 200]", "expect[0]: expected a whole number from 100 to 599, found 99"),
         ('host-header = "a b"', "host-header: expected a host name"),
         ("when-all-down = 'panic'", "when-all-down: expected keep, all, fallback or none"),
@@ -358,6 +355,7 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
         ('{ monitor = "tcp://192.0.2.1:1", priority = true }', "expected priority to be a whole"),
         ('{ monitor = "tcp://192.0.2.1:1", site = 1 }', "expected site to be a site name"),
         ('{ monitor = "tcp://192.0.2.1:1", site = "" }', "invalid site name"),
+        ('{ url = "tcp://192.0.2.1:1" }', "unknown endpoint key 'url'; did you mean monitor?"),
         ('{ monitor = "tcp://192.0.2.1:1", prio = 1 }', "unknown endpoint key 'prio'; did you"),
         ('"tcp://192.0.2.9:1"', "tcp://192.0.2.9:1 is listed twice"),
     ],
@@ -595,7 +593,7 @@ def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) ->
     assert found[0].startswith("the health check of 192.0.2.1 for api.example.org")
     assert "instead of www.example.org" in found[0]
     assert found[1].startswith("www.example.org is configured to publish 127.0.0.1")
-    assert 'address = "192.0.2.1"' in found[1]
+    assert 'address = "PUBLIC_IP"' in found[1]
 
 
 def test_only_the_first_names_with_a_loopback_address_are_listed(loader: Loader) -> None:

@@ -118,7 +118,7 @@ def test_secret_is_read_from_a_file(tmp_path: Path, end: str) -> None:
 @pytest.mark.parametrize(
     ("content", "why"),
     [
-        (None, "cannot be read: No such file or directory"),
+        (None, "cannot read the secret file .*no such file or directory"),
         (b"", "is empty"),
         (b"\n", "is empty"),
         (b"\xff" + HUNTER.encode(), "is not valid UTF-8"),

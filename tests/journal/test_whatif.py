@@ -93,7 +93,7 @@ def test_replay_with_longer_down_after_skips_short_outage(world, run) -> None:
 def test_missing_journal_is_reported_with_its_directory(run, tmp_path) -> None:
     elsewhere = f"--state-dir={tmp_path / 'unused'}"
     for command, *argv in ((simulate, "--down", "site:fra"), (replay,)):
-        with pytest.raises(DnslbError, match=r"there is none in .*unused/journal; run the daemon"):
+        with pytest.raises(DnslbError, match=r"no journal in .*unused/journal; start the daemon"):
             run(command, elsewhere, *argv)
 
 

@@ -217,7 +217,7 @@ def test_unusable_certificate_files_are_refused_with_the_cause(tmp_path):
         ((None, key), "client-key is set without client-crt"),
         ((crt, None), "contains no PEM private key; set client-key"),
         ((key, crt), "contains no PEM certificate"),
-        ((crt, tmp_path / "gone"), "cannot be read: No such file"),
+        ((crt, tmp_path / "gone"), "cannot read .*no such file"),
         ((crt, other_key), "does not belong to the certificate"),
     ):
         with pytest.raises(InvalidValue, match=cause):

@@ -130,7 +130,7 @@ def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
 @pytest.mark.parametrize(
     ("argv", "told"),
     [
-        (["adopt"], "expected one zone, found nothing; usage: dnslb adopt ZONE"),
+        (["adopt"], "expected one zone, found nothing\nusage: dnslb adopt ZONE"),
         (["adopt", ZONE, "other"], "expected one zone, found 'other'"),
         (["adopt", ZONE, "--all"], "give either a zone or --all, not both"),
         (["adopt", "--all"], "no load balancer is configured"),
@@ -141,7 +141,7 @@ def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
         ),
         (["adopt", "example.com"], "the provider has no zone example.com; nothing"),
         (["adopt", ZONE, "--form", "x"], "unknown flag '--form'; did you mean --from?"),
-        (["fence"], "subcommand of 'dnslb fence'; usage: dnslb fence reset ZONE"),
+        (["fence"], "subcommand of 'dnslb fence'\nusage: dnslb fence reset ZONE"),
         (["fence", "rest", ZONE], "unknown or missing subcommand"),
         (["fence", "reset", "example.com", "--yes"], "the provider has no zone example.com"),
     ],

@@ -231,7 +231,9 @@ def _summary(
     checks = {e.monitor for lb in config.loadbalancers for e in lb.as_written}
     places = sorted(discovery_sources(config.loadbalancers))
     endpoints = _count(config.endpoints_total, "static endpoint" if places else "endpoint")
-    counted = f"{lbs} ({endpoints}, {_count(len(checks), 'distinct check')})"
+    if len(checks) != config.endpoints_total:
+        endpoints += f", {_count(len(checks), 'distinct check')}"
+    counted = f"{lbs} ({endpoints})"
     rows = [
         ("instance", f"{config.instance_id}, election {config.election}"),
         ("load balancers", counted),
@@ -364,9 +366,10 @@ def _verification(config: Config) -> str:
 
 def _guard(config: Config) -> str:
     guard = config.guard
+    window = "minute" if guard.window_s == 60 else format_duration(guard.window_s)
     return (
         f"withdraws at most {guard.max_withdraw_total:.0%} of all addresses per "
-        f"{format_duration(guard.window_s)} without approval (applies with {guard.total_from} "
+        f"{window} without approval (applies with {guard.total_from} "
         "or more addresses)"
     )
 

@@ -48,7 +48,7 @@ def _run_subcommand(verb: str, given: Arguments, usage: str) -> None:
         manage_hosts.add(given.words, agents, settings, directory)
     elif settings is None:
         raise DnslbError(
-            f"--config FILE is required (the configuration that all members share); usage: {usage}"
+            f"--config FILE is required (the configuration that all members share)\nusage: {usage}"
         )
     else:
         manage_hosts.create_cluster(given.words, agents, settings, directory)

@@ -67,7 +67,7 @@ def run(argv: Sequence[str]) -> int:
         return 0
     given = parse_arguments(argv, DEMO.options, USAGE, of_daemon=False)
     if given.words:
-        raise DnslbError(f"demo: unexpected argument {given.words[0][:80]!r}; usage: {USAGE}")
+        raise DnslbError(f"demo: unexpected argument {given.words[0][:80]!r}\nusage: {USAGE}")
     script = CLUSTER_SCENARIO if given[CLUSTER] else ENDPOINT_SCENARIO
     duration_s, plain = given[DURATION_S], given[PLAIN] or not sys.stdout.isatty()
     ports = iter(free_ports(len(ADDRESSES) + len(AGENTS)))

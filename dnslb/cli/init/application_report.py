@@ -14,10 +14,8 @@ _SET_PATH = "set path to a health endpoint of the application"
 _ADVICE: Mapping[Obstacle | None, str] = {
     None: f"If there is an application, {_SET_PATH}",
     "login": f"The web server requires a login: set user and password, and {_SET_PATH}",
-    "rate-limit": "dnslb did not add a second check request, because it could exceed the web "
-    "server's rate limit. The server would then return status 503 and be withdrawn "
-    "although it is healthy. Make the rate limit return 429 instead, and run dnslb "
-    "init again",
+    "rate-limit": "A second check request could exceed the rate limit, and a healthy server would "
+    "then return status 503. Make the limit return 429, and run dnslb init again",
     "servers-differ": f"The servers respond differently to the same request: {_SET_PATH} that "
     "exists on all servers",
     "unfinished": f"dnslb gave up searching for a URL that reaches the application: {_SET_PATH}",
@@ -30,8 +28,8 @@ _ADVICE: Mapping[Obstacle | None, str] = {
     "application",
 }
 _UNCERTAIN = (
-    "dnslb cannot tell whether the application or the web server sends this response. To find out "
-    "whether the check detects a failure, stop the application on one server and run dnslb check"
+    "dnslb cannot tell whether the application sends this response; to test that, stop it on one "
+    "server and run dnslb check"
 )
 _ABOUT_GIVEN_PATH = ("not-application", "constant")
 
@@ -89,21 +87,17 @@ def _describe_get(found: ApplicationCheck, health: Evidence) -> list[str]:
         return [f"{_exchange(health)}. {_UNCERTAIN}"]
     sentences = [
         (
-            f"{_exchange(health)}. This response appears to come from the application, "
-            "so the check should fail when the application stops, hangs or reports an "
-            "error"
+            f"{_exchange(health)}, apparently from the application, so the check should fail "
+            "when the application stops"
         )
     ]
     if has_unique_query(health.path):
         sentences.append(
-            f"The parameter {PARAMETER} gets a new value in each request, to bypass caches. "
-            "A cache may store each of these responses, so limit its size"
+            f"The parameter {PARAMETER} changes with each request to bypass caches, so limit "
+            "their size"
         )
         if not passed_through_cache(health.response.headers):
-            sentences.append(
-                "Make sure that no cache ignores the query string, since a cached "
-                "response would hide a failure"
-            )
+            sentences.append("Make sure that no cache ignores the query string")
     if found.may_be_cached and is_cache_hit(health.response):
         return [
             (
@@ -112,26 +106,18 @@ def _describe_get(found: ApplicationCheck, health: Evidence) -> list[str]:
             )
         ]
     if found.may_be_cached:
-        sentences.append(
-            "Make sure that no cache stores this path, since that would hide a failure"
-        )
+        sentences.append("Make sure that no cache stores this path")
     return sentences
 
 
 def _describe_options(options: Evidence, *, is_alone: bool) -> str:
-    text = (
-        "The check also sends an OPTIONS request, because most caches pass it on to the "
-        f"application. {_exchange(options)}"
-    )
+    text = f"To bypass caches, the check also sends OPTIONS. {_exchange(options)}"
     if options.response.status in (*range(400, 500), 501):
-        text += ", which counts as healthy, since many applications do not support OPTIONS"
+        text += ", which counts as healthy"
     if options.may_be_fixed:
         return f"{text}. {_UNCERTAIN}"
     if is_alone:
-        return (
-            f"{text}. This response appears to come from the application, so the check should "
-            "fail when the application stops or hangs"
-        )
+        return f"{text}. The check should fail when the application stops"
     return text
 
 

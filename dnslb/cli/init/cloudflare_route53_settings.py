@@ -107,10 +107,14 @@ async def connect_native_provider(
         if provider not in NATIVE_SERVICES or key.split("-")[0] in NATIVE_SERVICES.keys() - {
             provider
         }:
-            where = f"{first.zone} is hosted by {first.keeper}" if first.keeper else provider
+            if key == VERIFY_SERVERS:
+                raise DnslbError(
+                    f"--{key} needs --provider for {first.zone}; add it, or set {key} in the "
+                    "configuration afterwards"
+                )
             raise DnslbError(
-                f"--{key} cannot be used with the provider that init detected for {first_name} "
-                f"({where}); omit it, or choose the provider with --provider"
+                f"--{key} cannot be used with {first.keeper or provider or 'the provider'}, which "
+                f"hosts {first.zone}; omit it, or choose another provider with --provider"
             )
     if provider not in NATIVE_SERVICES:
         return dict(places)

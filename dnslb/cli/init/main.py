@@ -71,7 +71,7 @@ def run(argv: Sequence[str]) -> int:
     given = parse_arguments(argv, INIT.options, USAGE)
     if not given.words:
         raise DnslbError(
-            f"expected at least one name, as in dnslb init www.example.org; usage: {USAGE}"
+            f"expected at least one name, as in dnslb init www.example.org\nusage: {USAGE}"
         )
     if len(given.words) > NAMES_MAX:
         raise DnslbError(
@@ -104,8 +104,8 @@ def run(argv: Sequence[str]) -> int:
         raise DnslbError(f"the configuration is incomplete: {describe_findings(sites[0])}")
     if unchecked := [site.name for site in sites if site.is_uncheckable]:
         raise DnslbError(
-            f"the configuration is incomplete: no working check was found for "
-            f"{join_limited(unchecked, 5)}; see the comments in it"
+            "the configuration is incomplete, because no health check works for "
+            f"{join_limited(unchecked, 5)}; its comments explain why"
         )
     code = _run_plan(text, path)
     other = next((site for site in sites if site.owner_id), None)
@@ -213,7 +213,8 @@ def _settings_from_flags(flags: Sequence[str]) -> dict[str, str]:
             )
         if flag.kind is SECRET and not value.startswith(("env:", "file:")):
             raise DnslbError(
-                f"--{flag.name}: use env:NAME or file:PATH, so that the secret is not printed"
+                f"--{flag.name} must be env:NAME or file:PATH, to keep the secret out of the "
+                "configuration"
             )
         # Make paths absolute, since the daemon may start in another directory.
         settings[flag.key] = str(Path(value).absolute()) if flag.kind is PATH else value

@@ -13,6 +13,7 @@ from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.decide.explanations import join_limited, plural
 from dnslb.model.auto_checks import (
+    DetectionResult,
     describe_detection_failure,
     detection_failure_advice,
     template_endpoint,
@@ -26,8 +27,8 @@ COLUMNS = 100
 USUAL_TTL = Policy().ttl
 _WHY_PORT = {
     "given": "",
-    "mail": ", since an MX record points to it",
-    "open": ", since it is open and no website was found; change it if clients use another port",
+    "mail": "An MX record points to this name",
+    "open": "No website was found; change the port if clients use another one",
 }
 
 
@@ -138,7 +139,10 @@ def _loadbalancer_lines(site: SurveyedName) -> list[str]:
     if keys:
         comment.insert(0, "")
         lines = [f"[lb.{name}]", f"endpoints = {endpoints}"]
-        lines += [f"{key} = {json.dumps(value)}" for key, value in keys.items()]
+        why_slow = _service_check(site).why_slow if site.port else ""
+        for key, value in keys.items():
+            note = f"  # {why_slow}" if why_slow and key == "interval" else ""
+            lines.append(f"{key} = {json.dumps(value)}{note}")
     is_complete = bool(site.standing.addresses) and _service_check(site).is_usable
     if site.target is not None:
         is_complete = not site.target.failure
@@ -154,6 +158,18 @@ def _endpoints(site: SurveyedName) -> Sequence[str]:
     return addresses
 
 
+def _describe_no_website(name: str, seen: Sequence[DetectionResult]) -> str:
+    """Explain why no web server of ``name`` can be checked, and what to do about it."""
+    kinds = {None if one.cause or not one.problem else one.problem.kind for one in seen}
+    if not kinds or not kinds <= {"refused", "timeout"}:
+        return f"{describe_detection_failure(name, seen)}; {detection_failure_advice(seen)}"
+    why = " or ".join(dict.fromkeys(str(one.problem) for one in seen))
+    step = f"for another port or service, run dnslb init {name}:PORT"
+    if "timeout" in kinds:
+        step = f"check the firewall, or {step}"
+    return f"no HTTP response from {name} on port 80 or 443 ({why}); {step}"
+
+
 def describe_findings(site: SurveyedName) -> str:
     """Return a note for the operator on what was found for a name, and what to do about it."""
     standing, name, visit = site.standing, site.name, site.visit
@@ -165,8 +181,8 @@ def describe_findings(site: SurveyedName) -> str:
                 "target"
             )
         return (
-            f"{name} is a CNAME for {standing.alias}, which is healthy. It cannot fail over until "
-            "you add a second target to its endpoints; see docs/guides/cname-targets.md"
+            f"{name} is a CNAME for {standing.alias}, which is healthy. To enable failover, "
+            "add a second target to its endpoints; see docs/guides/cname-targets.md"
         )
     if standing.alias and standing.blocker:
         return f"{name} is an alias for {standing.alias} and cannot fail over: {standing.blocker}"
@@ -177,15 +193,14 @@ def describe_findings(site: SurveyedName) -> str:
             "CNAME with address records"
         )
     if not standing.addresses:
-        return f"{name} is not in DNS yet; enter the addresses of its servers"
+        return f"{name} is not in DNS yet; add its servers' addresses to the configuration"
     if site.port:
         return f"{name}: {_service_check(site).describe(site.port, _WHY_PORT[site.port_is])}"
     assert visit is not None
     if visit.way is None or visit.way.protocol == "tcp":
-        return (
-            f"{describe_detection_failure(name, visit.seen)}; "
-            f"{detection_failure_advice(visit.seen)}"
-        ) + (f". {UDP_ADVICE}" if site.found_nothing else "")
+        return _describe_no_website(name, visit.seen) + (
+            f". {UDP_ADVICE}" if site.found_nothing else ""
+        )
     own = [one for one in visit.seen if one.protocol == visit.way.protocol]
     living = [one for one in own if one.is_working]
     host = template_endpoint(name, own[0].host).monitor.host_header

@@ -23,11 +23,8 @@ EXEC_ADVICE = 'use an exec check, such as "exec://ADDRESS/PATH/TO/PLUGIN {host}"
 UDP_ADVICE = f"For a UDP service other than DNS, {EXEC_ADVICE}"
 LOGGED = "the server logs each check"
 MAY_BE_LOGGED = "the server may log each check"
-_DEFAULT_COVERAGE = (
-    "This detects a stopped or hung server, even behind a proxy that only forwards "
-    "connections. It does not detect a failure of logins, of storage, or of a backend that "
-    "the server uses later"
-)
+_DEFAULT_COVERAGE = "This detects a stopped or hung server, but not login or storage failures"
+_SET_EXCHANGE = "to detect that, set send and expect-text, or use an exec check"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +33,7 @@ class ServiceCheck:
 
     scheme: str
     method: str
-    """What the check does, as a phrase that follows "is checked"."""
+    """What the check does, as a phrase that follows "checking port 25"."""
     why_slow: str = ""
     """The reason for a longer interval, as a clause; "" keeps the default interval."""
     send: str = ""
@@ -47,7 +44,7 @@ class ServiceCheck:
     status: int = 0
     """The status code that an HTTP check expects; 0 accepts any 2xx."""
     coverage: str = _DEFAULT_COVERAGE
-    """Sentences for the operator on which failures the check detects and which it misses."""
+    """Which failures the check misses, then after "; " what the operator can do about it."""
     is_usable: bool = True
     """False if dnslb has no way to check the service. ``coverage`` then says why."""
     is_generic: bool = False
@@ -74,23 +71,16 @@ class ServiceCheck:
         """Return the note for the operator. ``why_port`` says how the port was chosen."""
         if not self.is_usable:
             return self.coverage
-        if self.is_generic:
-            chosen = f" This port was chosen{why_port.removeprefix(',')}." if why_port else ""
-            return (
-                f"the protocol on port {port} was not detected, so the port is checked every "
-                f"{QUIET_INTERVAL_S} s {self.method}.{chosen} {self.coverage}"
-            )
-        parts = [f"port {port} is checked {self.method}{why_port}", self.coverage]
-        if self.why_slow:
-            parts.append(f"The interval is {QUIET_INTERVAL_S} s because {self.why_slow}")
-        return ". ".join(parts)
+        every = f" every {QUIET_INTERVAL_S} s" if self.why_slow else ""
+        unknown = ", because its protocol was not detected" if self.is_generic else ""
+        checking = f"checking port {port}{every} {self.method}{unknown}"
+        return ". ".join(filter(None, (checking, why_port, self.coverage)))
 
 
 CONNECT = ServiceCheck(
     "tcp",
     "by connecting",
-    coverage="This detects a stopped server. It does not detect a hung server or a failed server "
-    f"behind a proxy. To detect those, set send and expect-text, or {EXEC_ADVICE}",
+    coverage=f"A hung server, or a failed one behind a proxy, would stay in DNS; {_SET_EXCHANGE}",
 )
 UNRESPONSIVE = ServiceCheck(
     "tcp",
@@ -108,50 +98,44 @@ HALF_CLOSE = ServiceCheck(
     "by half-closing a connection and waiting for the server to close its side",
     MAY_BE_LOGGED,
     send=END_OF_INPUT,
-    coverage="This detects a stopped or hung server, but a failed one behind a proxy would stay "
-    f"in DNS. To detect that, set send and expect-text for its protocol, or {EXEC_ADVICE}",
+    coverage=f"A failed server behind a proxy would stay in DNS; {_SET_EXCHANGE}",
 )
 TLS = ServiceCheck(
     "tls",
     "with a TLS handshake",
     MAY_BE_LOGGED,
-    coverage="This detects a stopped or hung TLS server. If that is a proxy, a failed service "
-    f"behind it would stay in DNS. To detect that, set send and expect-text, or {EXEC_ADVICE}",
+    coverage="If this is a TLS proxy, a failed service behind it would stay in DNS; "
+    f"{_SET_EXCHANGE}",
 )
 DNS = ServiceCheck(
     "dns",
     "with a DNS query that no cache can answer",
     "each query can add an entry to a cache",
-    coverage="This detects a stopped or hung name server, even behind a proxy such as dnsdist. It "
-    "does not detect a missing zone or failing recursion. To detect those, add a name to "
-    "query to each endpoint, as in dns://ADDRESS/NAME",
+    coverage="To also detect a missing zone or failing recursion, write each endpoint as "
+    "dns://ADDRESS/NAME",
 )
 DNS_BY_NAME = ServiceCheck(
     "dns",
     "with a DNS query for this name, since the servers return SERVFAIL for unknown names",
-    coverage="This detects a stopped or hung name server. If a cache answers for the failed "
-    "server, its address stays in DNS until the cached response expires",
+    coverage="A failed server behind a cache stays in DNS until the cached response expires",
 )
 POSTGRES = ServiceCheck("postgres", "with a PostgreSQL startup message")
 POOLED_POSTGRES = replace(
     POSTGRES,
     why_slow="the pooler logs each check",
-    coverage=f"This detects only a stopped or hung pooler: {POSTGRES_POOLER}",
+    coverage=POSTGRES_POOLER[0].upper() + POSTGRES_POOLER[1:],
 )
 _MYSQL = ServiceCheck("mysql", "with a MySQL login")
 _REFUSED_MYSQL = replace(
     _MYSQL,
-    coverage="This detects a stopped server at once. If the server rejects the check's login, "
-    "a hung server (or a failed one behind a proxy) stays in DNS for up to 5 minutes. To "
-    "detect those at once, create an account without password or privileges: CREATE USER "
-    "dnslb@'AGENT_ADDRESS'",
+    coverage="If the login is rejected, a hung server (or a failed one behind a proxy) stays in "
+    "DNS for up to 5 minutes; to avoid that, run CREATE USER dnslb@'AGENT_ADDRESS' (no password "
+    "or privileges)",
 )
 _POOLED_MYSQL = replace(
     _MYSQL,
-    coverage="This detects a stopped pooler at once, and a hung pooler within 5 minutes. ProxySQL "
-    "and MaxScale respond to the login themselves, so the address stays in DNS while the "
-    "database behind them is down. To detect that, use an exec check that logs in and "
-    "runs a query",
+    coverage="Only the pooler (ProxySQL or MaxScale) is checked, and a hang takes up to 5 minutes "
+    "to detect; to check the database, use an exec check that runs a query",
 )
 _TUNNELED_MYSQL = replace(
     CONNECT,
@@ -204,8 +188,7 @@ PING = Request(
     ServiceCheck(
         "redis",
         "with a Redis PING",
-        coverage="This detects a stopped or hung server, even behind a proxy that only forwards "
-        "connections. It does not detect a server in the wrong replication role",
+        coverage="This detects a stopped or hung server, but not a wrong replication role",
     ),
     (6379, 26379),  # 26379 is Redis Sentinel
     (6380,),
@@ -258,17 +241,15 @@ ANY_RESPONSE = ServiceCheck(
     "with a generic request",
     MAY_BE_LOGGED,
     VERSION.text,
-    coverage="Any response counts as healthy. For a web server, use http:// or https:// endpoints",
+    coverage="Any response counts as healthy; for a web server, use http:// or https:// endpoints",
     is_generic=True,
 )
 HTTP = ServiceCheck(
     "http",
-    "with an HTTP request for /",
+    "with a GET / request",
     MAY_BE_LOGGED,
     path="/",
-    coverage="This detects a stopped or hung web server. If / is served from a cache or a static "
-    "file, a server whose application has failed stays in DNS; to detect that, add the "
-    "application's health path to each endpoint",
+    coverage="If / is static or cached, add the application's health path to each endpoint",
 )
 TLS_PORTS = frozenset({443, 465, 993, 995, 5061, 5671}.union(*(r.tls_ports for r in REQUESTS)))
 _FIRST_WORD = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')

@@ -89,7 +89,7 @@ async def _check_for_silent_servers(servers: _Servers) -> ServiceCheck:
     if rejected := list(filter(_is_certificate_error, handshakes)):
         plain = await servers.confirm(catalog.HALF_CLOSE) or CONNECT
         coverage = (
-            f"{plain.coverage.partition('. ')[0]}. The TLS handshake failed "
+            f"{plain.coverage.partition('; ')[0]}. The TLS handshake failed "
             f"({rejected[0].message}); to check the service inside TLS, use tls:// and set ca, "
             "server-name, and send or expect-text"
         )

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import yaml
 
-from dnslb.config.errors import Problem, lookalike_hint
+from dnslb.config.errors import Problem, cannot_read, lookalike_hint
 from dnslb.net.file_io_timeouts import decode_text, read_file
 
 FILE_BYTES_MAX = 1024 * 1024
@@ -80,7 +80,7 @@ def read_yaml(path: str) -> YamlFile | Problem:
         content = read_file(path, FILE_BYTES_MAX)
     except (OSError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) else "invalid file name"
-        return Problem(name, f"cannot be read: {why}")
+        return Problem(name, cannot_read(name, why), is_self_contained=True)
     if len(content) > FILE_BYTES_MAX:
         return Problem(name, f"is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
     try:
