@@ -84,6 +84,9 @@ class StatusBuilder:
         self._writer = writer
         self.newest: Status | None = None
         self._started_mono: float | None = None
+        """When there first were agents to wait for; before a Raft bootstrap there are none."""
+        self._first_report_due: dict[str, float] = {}
+        """For each agent, when the grace period for its first report ends."""
         self._gate_alert_mono: float | None = None
         self._restarting: Mapping[str, float] = {}
         """The agents that stopped reporting recently, with the end of each one's grace period."""
@@ -132,11 +135,8 @@ class StatusBuilder:
             self._alert_list.update_check_detection(name, self._learning.notes.get(name))
         self._learning.renoted.clear()
         agents, sites = self._agents.views(), self._sites.views(operator)
-        if self._started_mono is None:
-            self._started_mono = now.mono
-        has_started = now.mono >= self._started_mono + _AGENT_START_GRACE_S
         self._restarting = _restarting_agents(agents, settings, now)
-        rows = wording.agent_alerts(agents, settings, has_started, self._restarting)
+        rows, is_starting = self._agent_alerts(agents, settings, now)
         rows += self._gate_alerts(context, agents)
         rows += self._general_alerts(context, sites, resigned)
         self._revision += 1
@@ -159,7 +159,7 @@ class StatusBuilder:
                 now,
                 pauses=operator.pauses,
                 waits_for_agents=bool(self._restarting),
-                is_starting=not has_started,
+                is_starting=is_starting,
             ),
             dry_run=settings.dry_run,
             counters=dict(counters),
@@ -167,6 +167,31 @@ class StatusBuilder:
             verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_WORDS)},
         )
         return self.newest
+
+    def _agent_alerts(
+        self, agents: tuple[AgentView, ...], settings: Settings, now: Now
+    ) -> tuple[list[StatusAlert], bool]:
+        """Return the alerts about agents, and whether it is still normal for health to be unknown.
+
+        An agent that is added later, as during a Raft bootstrap, has as long for its first report
+        as the agents at startup.
+        """
+        due = self._first_report_due = {
+            agent.name: self._first_report_due.get(agent.name, now.mono + _AGENT_START_GRACE_S)
+            for agent in agents
+        }
+        if self._started_mono is None and agents:
+            self._started_mono = now.mono
+        if self._started_mono is None or now.mono < self._started_mono + _AGENT_START_GRACE_S:
+            return wording.agent_alerts(agents, settings, False, self._restarting), True
+        missing = [agent for agent in agents if not agent.fresh]
+        new = {one.name for one in missing if one.report is None and now.mono < due[one.name]}
+        expected = {("agent-silent", name) for name in new}
+        is_starting = 0 < len(new) == len(missing) > len(agents) - settings.quorum
+        if is_starting:
+            expected.add(("no-quorum-of-agents", "agents"))
+        rows = wording.agent_alerts(agents, settings, True, self._restarting)
+        return [row for row in rows if (row.kind, row.subject) not in expected], is_starting
 
     def _should_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
         """Return whether to defer the status, which is expensive to build with many names."""
@@ -191,6 +216,7 @@ class StatusBuilder:
     def next_due(self, now: Now) -> float | None:
         """Return when a new status is due even if no event arrives."""
         due = [self._deferred_until_mono, self._gate_alert_mono, *self._restarting.values()]
+        due += self._first_report_due.values()
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENT_START_GRACE_S)
         if (wait_s := wording.next_override_warning_s(self._store.operator, now)) is not None:
@@ -209,6 +235,7 @@ class StatusBuilder:
         self._gate_alert_mono = None
         if why is None or since_mono is None or not context.settings.loadbalancers:
             return []
+        since_mono = max(since_mono, self._started_mono or since_mono)
         self._gate_alert_mono = since_mono + _GATE_ALERT_AFTER_S
         if context.now.mono < self._gate_alert_mono:
             return []

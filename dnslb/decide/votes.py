@@ -491,13 +491,13 @@ def _describe_agent(name: str, agent: _AgentState) -> str:
     skew = agent.skew_s
     if skew is not None and abs(skew) > SKEW_S_MAX:
         return (
-            f"{name} has no vote, because its clock is {abs(skew):.0f} s "
+            f"{name} is ignored, because its clock is {abs(skew):.0f} s "
             f"{'behind' if skew > 0 else 'ahead of'} this host's"
         )
     if agent.report is None:
         return f"{name} has not reported yet"
     if agent.blind:
-        return f"{name} cannot reach any anchor, so its votes are ignored"
+        return f"{name} cannot reach any anchor, so its results are ignored"
     if not agent.fresh:
         return _why_not_fresh(name, agent.report, agent)
     if agent.suspect:
@@ -519,7 +519,7 @@ def _most_common_failure(report: Report) -> str:
 
 def _why_not_fresh(name: str, report: Report, agent: _AgentState) -> str:
     if report.sent_wall is None or agent.until_mono > report.arrived_mono:
-        return f"{name} is not reporting, so it has no vote"
+        return f"{name} is not reporting"
     # The agent's reports arrive but have already expired, so "not reporting" would be misleading.
     age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
     when = (
@@ -527,7 +527,7 @@ def _why_not_fresh(name: str, report: Report, agent: _AgentState) -> str:
         if age_s > 0
         else f"dated {-age_s:.0f} s in the future"
     )
-    return f"{name} has no vote: its latest report was {when}"
+    return f"{name} is ignored, because its latest report was {when}"
 
 
 _IS_UP = bytes(vote == UP for vote in range(256))

@@ -351,7 +351,7 @@ class WriteDispatcher:
             self._store.active_configuration, storable=self._store.can_store_configuration(now)
         )
         if waited is not None and waited == self._store.active_configuration and lease is not None:
-            text = f"the configuration of the leader, {lease.holder}, is now active for the cluster"
+            text = f"the cluster now uses the configuration of the leader, {lease.holder}"
             self._journal.log("configuration", text, now, digest=waited.digest)
 
     def _queue_changed_zones(self, names: Iterable[str], context: PassContext) -> None:

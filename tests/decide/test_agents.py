@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.monitor import Monitor
 from tests.decide.world import World, balancer, endpoint, settings
 from tests.reasons import decoded
@@ -15,6 +18,29 @@ def started() -> World:
     world.vote_all("up")
     world.wait(5)
     return world
+
+
+def test_bootstrap_raises_no_alert_while_the_agents_join_one_by_one() -> None:
+    base = settings(balancer(WWW, A, B))
+    world = World(replace(base, agents=())).start()
+    world.wait(60, keep_fresh=False)
+    assert not world.status.attention
+    for count in (1, 2, 3):
+        world.feed(SettingsChanged(replace(base, agents=base.agents[:count])))
+        world.wait(1, keep_fresh=False)
+        assert [row for row in world.status.attention if row.severity != "info"] == []
+        world.vote(f"a{count}", {A: "up", B: "up"})
+
+
+def test_added_agent_that_never_reports_raises_an_alert() -> None:
+    base = settings(balancer(WWW, A, B))
+    world = World(replace(base, agents=("a1",))).start()
+    world.wait(20, keep_fresh=False)
+    world.vote("a1", {A: "up", B: "up"})
+    world.feed(SettingsChanged(replace(base, agents=("a1", "a2"))))
+    world.wait(16, keep_fresh=False)
+    firing = {(row.kind, row.subject) for row in world.status.attention}
+    assert {("no-quorum-of-agents", "agents"), ("agent-silent", "a2")} <= firing
 
 
 def test_an_old_stored_report_does_not_replace_a_younger_live_one() -> None:
@@ -78,14 +104,16 @@ def test_report_that_is_stale_on_arrival_is_shown_as_stale_not_as_missing() -> N
     world.vote("a1", {}, sent_wall=world.now.wall - 300)
     (a1,) = [agent for agent in world.status.agents if agent.name == "a1"]
     assert not a1.fresh
-    assert a1.sentence == "a1 has no vote: its latest report was already 300 s old on arrival"
+    assert (
+        a1.sentence == "a1 is ignored, because its latest report was already 300 s old on arrival"
+    )
 
 
 def test_future_dated_stored_report_is_shown_as_future_dated_not_as_missing() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote("a1", {}, stored=True, sent_wall=world.now.wall + 120)
     sentences = [agent.sentence for agent in world.status.agents if agent.name == "a1"]
-    assert sentences == ["a1 has no vote: its latest report was dated 120 s in the future"]
+    assert sentences == ["a1 is ignored, because its latest report was dated 120 s in the future"]
 
 
 def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:

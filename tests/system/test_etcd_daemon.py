@@ -192,7 +192,7 @@ def test_agent_with_wrong_clock_is_reported_and_its_votes_are_ignored(
         def is_told() -> bool:
             """A Time has whole seconds."""
             (ams,) = [a for a in stage.json("status")["agents"] if a["name"] == "ams"]
-            ahead = re.search("no vote, .* (59|60) s ahead of this host's", ams["sentence"])
+            ahead = re.search("is ignored, .* (59|60) s ahead of this host's", ams["sentence"])
             return bool(ahead) and -61.5 < ams["skew_seconds"] < -58.5
 
         stage.wait(is_told)
