@@ -93,8 +93,8 @@ class _OneMember:
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         await trio.lowlevel.checkpoint()
         raise CommandRefused(
-            f"the Raft command {command.name} requires --election raft, but this instance runs "
-            f"with --election {self._election}, so there are no members to administer"
+            f"'raft {command.name}' needs a Raft cluster, but this instance runs with "
+            f"--election {self._election}"
         )
 
     def view(self) -> ClusterView:

@@ -559,7 +559,7 @@ class RaftCommands:
             member_id, address, suffrage, previous_index=previous_index
         )
         if index != before:
-            text = f"{member_id} at {address} became a {suffrage} at index {index}"
+            text = f"{member_id} at {address} became a {suffrage}"
             self.note("membership", f"{text}, by {command.by}", by=command.by, index=index)
         return _index_reply(index)
 
@@ -579,7 +579,7 @@ class RaftCommands:
         if removes:
             self.removals.announce(member_id, command.by, index)
         what = "was removed from the cluster" if removes else "was demoted to a nonvoter"
-        text = f"{member_id} {what} at index {index}, by {command.by}"
+        text = f"{member_id} {what} by {command.by}"
         self.note("membership", text, by=command.by, index=index)
         return _index_reply(index)
 

@@ -135,9 +135,9 @@ def no_leader_alert(
     # The missing voters may have a leader of their own, which goes on updating DNS.
     effect = "it cannot update DNS" if missing and voters > needed else "DNS updates have stopped"
     count, quorum = f"{reached} of {voters} voters", f"reachable (quorum {needed})"
-    head = f"{me} cannot find a leader, so {effect}: {count} {quorum}"
+    verb = "is" if reached == 1 else "are"
+    head = f"{me} cannot find a leader, so {effect}. Only {count} {verb} {quorum}"
     if reached >= needed:
-        verb = "is" if reached == 1 else "are"
         head = f"{me} cannot find a leader although {count} {verb} {quorum}, so {effect}"
     sentence = "; ".join([head, *causes[:LISTED_MAX]])
     if reached < needed:
@@ -238,10 +238,10 @@ def bootstrap_unreachable_alert(
     """
     names = join_names(sorted(missing))
     sentence = f"bootstrap is waiting for {names}, so DNS is not updated yet"
-    step = (
-        f"start dnslb on {names} (dnslb cluster join FILE); if it is already running, open its "
-        f"Raft port to {me}"
-    )
+    they, their = ("it is", "its Raft address")
+    if len(missing) > 1:
+        they, their = ("they are", "their Raft addresses")
+    step = f"start dnslb on {names}; if {they} running, check that {me} can reach {their}"
     return AlertText("info", f"{sentence}: {'; '.join(causes[:LISTED_MAX])}", known_step or step)
 
 
@@ -261,10 +261,8 @@ def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
     names, command = join_names(without_vote), f"{RAFT} remove_server {without_vote[0]}"
     return AlertText(
         "info",
-        f"bootstrap is waiting for {names} to catch up with the leader and be promoted to "
-        "voter; DNS is not updated until then",
-        f"wait; if this persists, check that dnslb is running on {names}. Only if "
-        f"{without_vote[0]} is permanently lost, run {command}",
+        f"bootstrap is waiting for {names} to catch up with the leader, so DNS is not updated yet",
+        f"if this persists, start dnslb on {names}, or remove a lost member with {command}",
         AlertFacts(command=command),
     )
 

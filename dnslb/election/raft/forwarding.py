@@ -102,7 +102,7 @@ class LeaderForwarding:
             while True:
                 await trio.lowlevel.checkpoint()
                 if member.role == "waiting":
-                    raise NoLeader(f"{member.id} is not part of a cluster yet, so it has no leader")
+                    raise NoLeader(f"{member.id} is not part of a cluster yet")
                 if member.role == "leader" and member.ready:
                     return member.id
                 if member.leader not in (None, member.id):

@@ -317,10 +317,8 @@ def _refusal(us: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
         )
     add = add_voter_command(hello.id)
     if is_removed(us, hello):
-        words = us.removed_members.get(hello.id)
-        how = f"was removed from this cluster {words}" if words else "is no longer a member"
         return (
-            f"{hello.id} {how}",
+            f"{hello.id} {describe_removal(us, hello.id)}",
             f"stop {hello.id} and move its state directory away, or add it again with {add}",
         )
     if member is None and us.cluster_id and (us.leads or not hello.cluster_id):
@@ -329,6 +327,12 @@ def _refusal(us: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
             f"stop {hello.id}, or add it with {add}",
         )
     return None
+
+
+def describe_removal(us: LocalIdentity, member_id: str) -> str:
+    """Return what is known about the removal of a member, as a phrase that follows its id."""
+    words = us.removed_members.get(member_id)
+    return f"was removed from this cluster {words}" if words else "is no longer a member"
 
 
 def _wrong_member_step(us: LocalIdentity, hello: Hello) -> str:

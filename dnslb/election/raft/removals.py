@@ -47,12 +47,11 @@ class RemovalNotices:
     def receive(self, removal: MemberRemovedMessage) -> None:
         words = self._remember(removal)
         if removal.id == self._node.member.id:
-            cluster = self._node.member.configuration.cluster_id
-            self._mark_self_removed(f"{removal.id} was removed from the cluster {cluster} {words}")
+            self._mark_self_removed(f"{removal.id} was removed from the cluster {words}")
 
     def _remember(self, removal: MemberRemovedMessage) -> str:
         at = to_time(round(self._clock.now().wall - removal.age_s))
-        words = f"by {removal.by} at {at} (log index {removal.index})"
+        words = f"by {removal.by} at {at}"
         known = self._node.removed_members
         known.pop(removal.id, None)
         known[removal.id] = words
@@ -64,9 +63,8 @@ class RemovalNotices:
         """Record that the leader rejected our handshake because this member was removed."""
         before = self.own_removal_message
         if before is None:
-            cluster = self._node.member.configuration.cluster_id
             us = self._node.member.id
-            before = f"the leader of the cluster {cluster} reports that {failure.reason}"
+            before = f"the leader reports that {failure.reason}"
             self._node.removed_members[us] = "(as reported by the leader)"
         self._mark_self_removed(before)
 

@@ -266,6 +266,9 @@ It is shorter than `LEADERLESS_S` because no election can succeed in that situat
 """
 _LEADER_CHANGE_S = 2.0
 """A leader's alert that ends this soon after the leader changed did not really resolve."""
+_AGENTS_SETTLE_S = 5.0
+"""How long a new leader's alerts about agents are hidden, while the first reports reach it."""
+_AGENT_KINDS = ("no-quorum-of-agents", "agent-silent")
 SILENT_S = 10.0
 REFUSED_S = 15.0
 TERMS_S = 30.0
@@ -515,6 +518,10 @@ class ClusterStatus:
             cluster = member.configuration.cluster_id
             self._note("membership", f"{member.id} (this member) joined the cluster {cluster}")
         if leader is not None and (term, leader) != self._logged_leader:
+            # Alerts belong to one term: they must not reappear if their sender is elected again.
+            if self._leader_alerts[0] == self._logged_leader[1]:
+                self._leader_alerts = ("", {})
+            self._sent_alerts = {}
             self._logged_leader = (term, leader)
             self._leader_since = self._clock.now().mono
             us = " (this member)" if role == "leader" else ""
@@ -614,6 +621,8 @@ class ClusterStatus:
             self._left_by_leader = (now, shown)
         is_current = member.role != "leader" and sender == member.leader
         added = {key: row for key, row in theirs.items() if is_current and key not in rows}
+        if now - self._leader_since < _AGENTS_SETTLE_S:
+            added = {key: row for key, row in added.items() if key[0] not in _AGENT_KINDS}
         self._shown_for_leader = (member.leader, set(added))
         rows.update(added)
 
@@ -703,16 +712,10 @@ class ClusterStatus:
         for gone in self._member_since.keys() - members:
             self._refusals.pop(gone, None)
         self._member_since = {one: self._member_since.get(one, now) for one in members}
+        self._add_config_alerts(rows, members)
         for one in member.configuration.members:
             if one.id == self._me.id:
                 continue
-            software = self._software.get(one.id)
-            if (
-                software is not None
-                and software.digest != self.digest
-                and one.id in self._node.transport.peers
-            ):
-                rows[DIGEST, one.id] = self._config_difference_alert(one.id, software.digest)
             for alert in self.inquiries.alerts.get(one.id, ()):
                 if alert.subject == one.id:
                     self._peer_kinds.add(alert.kind)
@@ -753,15 +756,39 @@ class ClusterStatus:
                 sentence = failure.sentence.removesuffix(".")
                 rows[REFUSED, peer] = AlertText("warning" if lost else "info", sentence, step)
 
-    def _config_difference_alert(self, peer: str, digest: str) -> AlertText:
-        me = self._me.id
-        sentence = f"{peer} and {me} have different configurations"
+    def _add_config_alerts(self, rows: _AlertsByKey, members: Collection[str]) -> None:
+        """Add the alerts about connected members whose configuration differs from ours.
+
+        The leader has one for each member. A follower has one for each other configuration, because
+        it is usually the follower's own file that was edited.
+        """
+        by_digest: dict[str, list[str]] = {}
+        for peer, software in sorted(self._software.items()):
+            is_connected = peer in members and peer in self._node.transport.peers
+            if is_connected and software.digest != self.digest:
+                by_digest.setdefault(software.digest, []).append(peer)
+        firing = self._firing_subjects.get(DIGEST, set())
+        for digest, peers in by_digest.items():
+            # An alert that is firing keeps its subject, or it would be logged as resolved.
+            subjects = [peer for peer in peers if peer in firing] or peers[:1]
+            if self._node.member.role == "leader":
+                subjects = peers
+            for peer in subjects:
+                alike = peers if len(subjects) == 1 else [peer]
+                rows[DIGEST, peer] = self._config_difference_alert(peer, digest, alike)
+
+    def _config_difference_alert(self, peer: str, digest: str, peers: Sequence[str]) -> AlertText:
+        """Return the alert about ``peer``, which also stands for the others among ``peers``."""
+        me, leader = self._me.id, self._node.member.leader
+        leaders = self._software.get(leader or "")
+        odd, usual = alert_text.join_names(peers), me
+        if leader != me and leaders and leaders.digest == digest:
+            odd, usual = usual, odd
+        sentence = f"the configuration of {odd} differs from that of {usual}"
         if known := self.inquiries.difference(peer, digest, self.digest):
             sentence += f": {known}"
-        step = "give both members the same configuration, then run dnslbctl reload on each"
-        leader = self._node.member.leader
-        leaders = self._software.get(leader or "")
-        if leader in (me, peer):
+        step = "give all members the same configuration, then run dnslbctl reload on each"
+        if leader in (me, *peers):
             step += f"; {leader} is the leader"
         elif leaders and (alike := {self.digest: me, digest: peer}.get(leaders.digest)):
             step += f"; {alike} matches the leader {leader}"

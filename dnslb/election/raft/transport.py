@@ -13,6 +13,7 @@ import ssl
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import Protocol
 
 import trio
@@ -40,6 +41,7 @@ from dnslb.election.raft.handshake import (
     LocalIdentity,
     ProbeFailed,
     RunIdMessage,
+    describe_removal,
     frame,
     greeting_frame,
     greeting_from_bytes,
@@ -437,8 +439,12 @@ class Transport:
             refusal = legacy_text.refusal(unverified, issue_certificate_step(hello.id))
         if refusal is not None:
             event = f"rejected a connection from {hello.id}"
-            self._handler.refused(hello.id, ConnectionFailure.refusal(refusal, event=event))
+            failure = ConnectionFailure.refusal(refusal, event=event)
             removed = unverified is None and is_removed(us, hello)
+            if removed and hello.to == us.id:
+                sentence = f"{event}, which {describe_removal(us, hello.id)}."
+                failure = replace(failure, sentence=sentence)
+            self._handler.refused(hello.id, failure)
             said = HandshakeRefusal(refusal[:SENTENCE_LENGTH_MAX], removed)
             await stream.send_all(greeting_frame(said))
             return None

@@ -203,8 +203,8 @@ async def test_no_leader_alert_states_a_shared_cause_once(
             await made.shut(made.daemons[name])
         await trio.sleep(10)
         assert a.rows["raft-no-leader", "a"] == (
-            "a cannot find a leader, so it cannot update DNS: 1 of 3 voters reachable (quorum 2); "
-            "b at b:1 and c at c:1 cannot be reached (connection refused)"
+            "a cannot find a leader, so it cannot update DNS. Only 1 of 3 voters is reachable "
+            "(quorum 2); b at b:1 and c at c:1 cannot be reached (connection refused)"
         )
 
 

@@ -45,7 +45,7 @@ async def test_add_voter_is_staged_and_idempotent(autojump_clock: Clock, tmp_pat
         assert suffrages(a) == {"a": "voter", "b": "voter"}
         assert a.events[-1] == (
             "membership",
-            f"b at b:1 became a voter at index {added}, by eve",
+            "b at b:1 became a voter, by eve",
         )
         assert index(await a.raft("add_voter", "b", "b:1", "0")) == added
         assert index(await a.raft("add_voter", "b", "b:1", str(added))) == added

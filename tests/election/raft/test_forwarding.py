@@ -108,6 +108,37 @@ async def test_follower_tells_a_resolved_alert_from_one_that_ends_with_the_leade
             assert bool(b.member.status.why_alert_is_unchecked(*key)) == hands_over
 
 
+async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_again(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        b, key = made.daemons["b"], ("held", "h1")
+        a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
+        await trio.sleep(2.5)
+        assert key in b.rows
+        await a.raft("leadership_transfer_to_server", "b", "b:1")
+        await trio.sleep(2.5)
+        # Stop the messages, to hold the moment before the new leader's first one.
+        a.member.status._send = lambda peer, message: True
+        await b.raft("leadership_transfer_to_server", "a", "a:1")
+        await trio.sleep(2.5)
+        assert key not in b.rows
+
+
+async def test_alerts_of_a_new_leader_about_agents_are_shown_only_if_they_last(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    """After a restart, the reports reach the leader just after its election."""
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        key = ("no-quorum-of-agents", "agents")
+        made.daemons["b"].member.set_alerts((StatusAlert("critical", *key, 0.0, "1 of 3", "go"),))
+        await a.raft("leadership_transfer_to_server", "b", "b:1")
+        await trio.sleep(2.5)
+        assert key not in a.rows
+        await trio.sleep(5)
+        assert key in a.rows
+
+
 async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -182,8 +182,13 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         assert "config-differs" not in str(a.rows)
         b.member.announce_config_digest("d2")
         await trio.sleep(1.5)
-        assert "b and a have different configurations" in a.rows["config-differs", "b"]
+        assert a.rows["config-differs", "b"].startswith(
+            "the configuration of b differs from that of a"
+        )
         assert a.steps["config-differs", "b"].endswith("; a is the leader")
+        assert {key: row for key, row in b.rows.items() if key[0] == "config-differs"} == {
+            ("config-differs", "a"): "the configuration of b differs from that of a and c"
+        }
         assert made.daemons["c"].steps["config-differs", "b"].endswith("; c matches the leader a")
         views = {one.id: one for one in a.member.view().members}
         assert [views[name].config_digest for name in "abc"] == ["d1", "d2", "d1"]

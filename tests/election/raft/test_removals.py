@@ -29,17 +29,14 @@ async def test_removed_member_reports_its_removal_and_who_requested_it(
             c.rows.clear()
             await made.open("c")
         await trio.sleep(0.5)
-        removed = index(await a.raft("remove_server", "c", "0", by="eve"))
+        await a.raft("remove_server", "c", "0", by="eve")
         await trio.sleep(0.05)
         assert c.member.node.member.leader == "a"
         assert (c.member.view().role, c.member.view().leader) == ("removed", None)
         await trio.sleep(1.95)
-        cluster = a.member.view().cluster_id
         at = to_time(round(c.clock.now().wall - 2))
         told = c.rows["raft-removed", "c"]
-        assert (
-            told == f"c was removed from the cluster {cluster} by eve at {at} (log index {removed})"
-        )
+        assert told == f"c was removed from the cluster by eve at {at}"
         assert ("membership", told) in c.events
         view = c.member.view()
         assert (view.role, view.leader) == ("removed", None)
@@ -48,7 +45,7 @@ async def test_removed_member_reports_its_removal_and_who_requested_it(
         assert c.rows == {("raft-removed", "c"): told}
         assert [one for one in c.events if one[0] == "membership"].count(("membership", told)) == 1
         assert "c was removed from its cluster" in await refused(c, "barrier")
-        assert "c was removed from this cluster by eve" in a.rows["raft-refused", "c"]
+        assert "from c, which was removed from this cluster by eve" in a.rows["raft-refused", "c"]
 
 
 async def test_member_removed_while_down_learns_of_it_at_its_next_start(
@@ -66,7 +63,7 @@ async def test_member_removed_while_down_learns_of_it_at_its_next_start(
         await made.open("c")
         await trio.sleep(10)
         sentence = c.rows["raft-removed", "c"]
-        assert sentence.startswith("the leader of the cluster ")
+        assert sentence.startswith("the leader reports ")
         assert " reports that c was removed from this cluster by eve" in sentence
         assert "by eve at" in sentence
         assert c.member.view().role == "removed"
