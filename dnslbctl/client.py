@@ -64,11 +64,10 @@ WITHOUT_TLS = (
 )
 _UNREACHABLE_MESSAGE = "cannot reach the daemon"
 BY_OTHER_WAYS = (
-    "only Raft members accept dnslbctl over the network. For any other instance, run dnslbctl "
-    "on the daemon's host (kubectl exec POD -- dnslbctl ..., or ssh HOST dnslbctl ...). You "
-    "can also forward the socket with ssh -L /tmp/dnslb.sock:/run/dnslb/ID.sock HOST, and "
-    "then pass --socket /tmp/dnslb.sock"
+    "Only Raft members accept dnslbctl over the network; for other instances, see "
+    "docs/reference/dnslbctl.md"
 )
+IS_IT_RUNNING = f"is that member running? {BY_OTHER_WAYS}"
 CHECK_MEMBERS = (
     "check that the members are running, and that these are their Raft addresses; without "
     "Raft, run dnslbctl on the daemon's host (kubectl exec or ssh)"
@@ -320,7 +319,7 @@ class RemoteClient(Client):
     following it never runs a command twice.
     """
 
-    stranger = f"is not a dnslb Raft member: {BY_OTHER_WAYS}"
+    stranger = f"is not a dnslb Raft member. {BY_OTHER_WAYS}"
 
     def __init__(
         self,
@@ -390,7 +389,7 @@ class RemoteClient(Client):
 
     def _why_unreached(self, error: Exception, timeout_s: float) -> str:
         if isinstance(error, ConnectionRefusedError):
-            return f"{_UNREACHABLE_MESSAGE}: connection refused at {self.path}; {BY_OTHER_WAYS}"
+            return f"{_UNREACHABLE_MESSAGE}: connection refused at {self.path}; {IS_IT_RUNNING}"
         if isinstance(error, (socket.gaierror, UnicodeError)):
             return f"{_UNREACHABLE_MESSAGE}: cannot resolve the host of {self.path}"
         if isinstance(error, TimeoutError):
@@ -520,7 +519,7 @@ def _strip_common_text(why: str, member: str) -> str:
     """Strip the standard prefix and advice from one member's connection error, so that a message
     that combines several errors does not repeat them.
     """
-    why = why.removeprefix(f"{_UNREACHABLE_MESSAGE}: ").removesuffix(f"; {BY_OTHER_WAYS}")
+    why = why.removeprefix(f"{_UNREACHABLE_MESSAGE}: ").removesuffix(f"; {IS_IT_RUNNING}")
     return why.removeprefix(f"{_UNREACHABLE_MESSAGE} at {member}: ").removesuffix(f" at {member}")
 
 

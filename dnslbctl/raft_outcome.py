@@ -1,4 +1,4 @@
-"""One-line summaries of successful Raft membership commands, for users at a terminal."""
+"""One-line summaries of successful Raft membership commands."""
 
 from __future__ import annotations
 

@@ -19,8 +19,8 @@ from typing import Any
 
 from dnslbctl import cli, output, streams
 from dnslbctl.client import (
-    BY_OTHER_WAYS,
     CHECK_MEMBERS,
+    IS_IT_RUNNING,
     Client,
     Deadline,
     Denied,
@@ -244,7 +244,7 @@ def _connect(call: cli.Invocation) -> tuple[CommandSession, Client]:
             if deadline.left_s < PAUSE_S or not _is_transient(error):
                 raise
             if not is_said:
-                why = str(error).removesuffix(BY_OTHER_WAYS).removesuffix(CHECK_MEMBERS)
+                why = str(error).removesuffix(IS_IT_RUNNING).removesuffix(CHECK_MEMBERS)
                 limit = "until the timeout" if call.has("--timeout") else _NO_LIMIT
                 log("Waiting: " + why.rstrip("; \n") + f"; retrying {limit}")
                 is_said = True

@@ -126,14 +126,28 @@ def _endpoints_view(
     """
     from dnslbctl.pages.endpoints import endpoints_page  # noqa: PLC0415 - few verbs need it
 
+    why = "" if session.json else _why_unread(session, reply.value)
+
     def page(height: int | None = None) -> list[str]:
         terminal, several = session.terminal, len({one["lb"] for one in reply.value}) > 1
         column = mixed and several and (terminal.width or WIDE) >= WIDE
         seen = reply.value[:height]
-        lines = endpoints_page(seen, reply.at, terminal, mixed=column, unfiltered=unfiltered)
+        lines = endpoints_page(
+            seen, reply.at, terminal, mixed=column, unfiltered=unfiltered, why_unread=why
+        )
         return lines + [""] * (len(reply.value) - len(seen))
 
     return CommandOutput(reply, page, top=page)
+
+
+def _why_unread(session: CommandSession, endpoints: list[messages.Endpoint]) -> str:
+    """Return why none of the endpoints' DNS records are known, or "" if some are."""
+    if not endpoints or not all(one.get("unread") for one in endpoints):
+        return ""
+    from dnslbctl.pages.status import why_unread  # noqa: PLC0415 - rare
+
+    known: Any = _fetch_optional(session, "/status")
+    return why_unread(known) if known else ""
 
 
 def changes(session: CommandSession) -> CommandOutput:

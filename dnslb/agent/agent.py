@@ -124,9 +124,7 @@ class UpstreamSession:
             announced = replace(announced, monitors=self.announced.monitors)
         self.announced = announced
         form = "" if announced.rich else " (in the Go healthd's format)"
-        log.info(
-            "%s: received %s to run%s", self.name, _count_checks(len(announced.monitors)), form
-        )
+        log.info("received %s from %s%s", _count_checks(len(announced.monitors)), self.name, form)
         for problem in announced.problems[:PROBLEMS_NAMED_MAX]:
             log.warning("%s: %s", self.name, problem)
         if (more := len(announced.problems) - PROBLEMS_NAMED_MAX) > 0:
@@ -207,7 +205,7 @@ class UpstreamSession:
             self._failures[what] = str(error)
             raise
         if self._failures.pop(what, None) is not None:
-            log.info("this agent can now %s %s", what, self.name)
+            log.info("recovered; now able to %s %s", what, self.name)
 
     def _votes_for_upstream(self, announced: FetchedMonitorList, report: Report) -> _UpstreamVotes:
         votes, reasons = report.votes, report.reasons

@@ -43,12 +43,13 @@ def endpoints_page(
     *,
     mixed: bool = False,
     unfiltered: Sequence[messages.Endpoint] = (),
+    why_unread: str = "",
 ) -> list[str]:
     """Render the endpoint table, with a heading line for each load balancer.
 
     With `mixed`, the endpoints are not grouped, and each row names its load balancer instead. If
     `endpoints` has been filtered, pass the full list as `unfiltered`; it is needed to tell which
-    endpoints are standbys.
+    endpoints are standbys. `why_unread` explains unknown DNS records, if the cause is known.
     """
     if not endpoints:
         return ["no endpoints are configured"]
@@ -57,7 +58,7 @@ def endpoints_page(
     header = ("ENDPOINT", "STATE", "IN DNS", "VOTES", "RTT", "SINCE", *down, "REASON")
     if mixed:
         named_rows = [
-            (one["lb"], *_row(one, at, terminal, minutes), _reason(one, active))
+            (one["lb"], *_row(one, at, terminal, minutes), _reason(one, active, why_unread))
             for one in endpoints
         ]
         return table(("NAME", *header), named_rows, terminal, right=(5,), optional=5)
@@ -69,7 +70,7 @@ def endpoints_page(
             last = endpoint["lb"]
             rows.append(((last, "bold"), *("",) * (len(header) - 1)))
         where, *others = _row(endpoint, at, terminal, minutes)
-        rows.append((f"  {where}", *others, _reason(endpoint, active)))
+        rows.append((f"  {where}", *others, _reason(endpoint, active, why_unread)))
     return table(header, rows, terminal, right=(4,), optional=4)
 
 
@@ -126,7 +127,7 @@ def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]
     return active
 
 
-def _reason(endpoint: messages.Endpoint, active: Mapping[str, int]) -> str:
+def _reason(endpoint: messages.Endpoint, active: Mapping[str, int], why_unread: str) -> str:
     """Explain an endpoint's state, or return "" if it is healthy and published.
 
     The daemon's reason only covers health, so it cannot explain a healthy endpoint outside DNS.
@@ -137,7 +138,7 @@ def _reason(endpoint: messages.Endpoint, active: Mapping[str, int]) -> str:
     if endpoint["published"]:
         return ""
     if endpoint.get("unread"):
-        return "DNS records not read yet"
+        return why_unread or "DNS records not read yet"
     lb, priority = endpoint["lb"], endpoint["priority"]
     if active.get(lb, priority) < priority:
         return f"standby (priority {priority}); priority {active[lb]} is active"

@@ -169,7 +169,7 @@ def _agents(agents: Sequence[messages.Agent]) -> Line:
     if silent:
         return [
             (f"{len(agents) - len(silent)} of {len(agents)}", "bold"),
-            (" reporting; no vote from ", ""),
+            (" reporting; missing: ", ""),
             (", ".join(silent[:SHOWN_MAX]), "warn"),
         ]
     names = addresses([agent["name"] for agent in agents], SHOWN_MAX)

@@ -47,6 +47,8 @@ _SHOWN_ELSEWHERE = _KINDS_WITH_NEXT_STEP | {
     *("degraded", "paused", "dry-run"),
     *("site-overridden", "site-degraded"),
 }
+_SILENT_S_MIN = 5.0
+"""An agent that reported more recently is not silent but ignored, e.g. for reaching no anchor."""
 NAMES_TOLD_MAX = 3
 ALIKE_MAX = 5
 
@@ -197,8 +199,7 @@ def addresses_in_dns(status: messages.Status, *, is_stale: bool = False) -> str:
     if status["provider"] is None:
         return "nothing is published (no provider)"
     if unread == names:
-        has_error = any(zone["error"] for zone in status["zones"])
-        return "DNS records could not be read" if has_error else "DNS records not read yet"
+        return why_unread(status)
     text = format_published_count(status)
     if is_stale or any(zone["error"] for zone in status["zones"]):
         text += " (last known state)"
@@ -207,6 +208,17 @@ def addresses_in_dns(status: messages.Status, *, is_stale: bool = False) -> str:
     if unread:
         text += f", not counting {count(unread, 'name')} whose records have not been read"
     return text
+
+
+def why_unread(status: messages.Status) -> str:
+    """Explain why this instance does not know the DNS records."""
+    if status["provider"] is None:
+        return "no provider is configured"
+    if any(zone["error"] for zone in status["zones"]):
+        return "DNS records could not be read"
+    if status["role"] != "leader" and (leader := status["leader"]):
+        return f"DNS records are read by the leader {leader['id']}"
+    return "DNS records not read yet"
 
 
 def format_published_count(status: messages.Status) -> str:
@@ -319,7 +331,6 @@ def _loadbalancer_counts(
 def _agents(agents: Sequence[messages.Agent]) -> tuple[Cell]:
     if not agents:
         return (("no health agents are configured", "warn"),)
-    # An agent can report and still have no vote, for example if it reaches none of its anchors.
     voiceless = [agent for agent in agents if not agent["fresh"]]
     suspect = [agent for agent in agents if agent["suspect"]]
     text = f"{len(agents) - len(voiceless)} of {len(agents)} reporting"
@@ -327,7 +338,8 @@ def _agents(agents: Sequence[messages.Agent]) -> tuple[Cell]:
         text += f"; no report from {', '.join(unheard)} since this instance started"
     for agent in voiceless:
         if (age_s := agent["age_seconds"]) is not None:
-            text += f"; {agent['name']} has no vote (last report {duration(age_s)} ago)"
+            what = f"last reported {duration(age_s)} ago"
+            text += f"; {agent['name']} {'is ignored' if age_s < _SILENT_S_MIN else what}"
     for agent in suspect:
         text += f"; {agent['name']} sees failures that the other agents do not"
     return ((text, "warn" if voiceless or suspect else ""),)

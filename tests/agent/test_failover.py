@@ -31,7 +31,7 @@ async def test_an_upstream_out_of_reach_at_the_start_is_tried_until_it_answers(
     said = [one.getMessage() for one in caplog.records]
     failure = "cannot fetch the health checks from https://a/: connection refused; retrying"
     assert said.count(failure) == 1
-    assert said.count("this agent can now fetch the health checks from https://a/") == 1
+    assert said.count("recovered; now able to fetch the health checks from https://a/") == 1
 
 
 async def test_failed_post_is_retried_with_latest_results(

@@ -159,8 +159,7 @@ def test_metrics_port_given_as_address_gets_advice(tried: Tried) -> None:
         code, err = tried.refused("--address", address, "status")
     assert code == 3
     assert f"the daemon at {address} is no" in err.replace("is not a", "is no")
-    assert "kubectl exec POD -- dnslbctl ..." in err
-    assert "ssh -L" in err
+    assert "for other instances, see docs/reference/dnslbctl.md" in err
 
 
 @pytest.mark.parametrize(

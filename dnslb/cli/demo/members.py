@@ -174,10 +174,11 @@ class DemoCluster:
             await member.wait_ready()
             await self.run_raft_command(first, "add_voter", member.name, member.address, "0")
 
-    async def run_raft_command(self, member: DemoMember, *words: str) -> str:
+    async def run_raft_command(self, member: DemoMember, *words: str) -> dict[str, object]:
+        """Run a Raft command on a member, and return the values of its reply."""
         command, *arguments = words
         reply = await member.call_api("/raft", {"command": command, "arguments": arguments})
-        return " ".join(reply["lines"])
+        return dict(reply["values"])
 
     async def wait_for_leader(self, but: DemoMember | None = None) -> DemoMember:
         """Wait until a member other than ``but`` reports that it is the leader, and return it."""

@@ -171,7 +171,8 @@ async def freeze_leader(demo: DemoState) -> None:
 async def transfer_leadership(demo: DemoState) -> None:
     leader = await demo.members.wait_for_leader()
     demo.screen.print_step("the operator runs: dnslbctl raft leadership-transfer")
-    demo.screen.print_result(await demo.members.run_raft_command(leader, "leadership_transfer"))
+    new = await demo.members.run_raft_command(leader, "leadership_transfer")
+    demo.screen.print_result(f"{new['id']} is now the leader (term {new['term']})")
 
 
 Step = Callable[[DemoState], Awaitable[None]]
