@@ -131,8 +131,8 @@ def _why_unknown(status: messages.Status) -> str:
     total = status["loadbalancers"]["unknown"]
     listed = [lb for lb in status["troubled"] if lb["state"] == "unknown" and not lb["frozen"]]
     if len(listed) == total and len({lb["sentence"] for lb in listed}) == 1:
-        subject = listed[0]["name"] if total == 1 else f"each of {total} names"
-        return f"For {subject}, {listed[0]['sentence']}."
+        subject = listed[0]["name"] if total == 1 else f"For {total} names"
+        return f"{subject}: {listed[0]['sentence']}."
     verb = "is" if total == 1 else "are"
     return f"{count(total, 'name')} {verb} not known to be healthy; see below."
 

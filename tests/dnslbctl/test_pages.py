@@ -402,15 +402,15 @@ def test_last_write_shows_the_propagation_time_without_earlier_delays() -> None:
 
 
 def test_headline_gives_the_reason_for_unknown_health_if_the_names_share_one() -> None:
-    why = "both addresses are up, but count as healthy only after 3 s (up-after)"
+    why = "waiting 3 s for the addresses to stay up (up-after)"
     shown = status(SCENES["well"].status)
     waiting = {"name": "a.org", "state": "unknown", "sentence": why, "frozen": None}
     shown["loadbalancers"]["unknown"], shown["troubled"] = 1, [waiting]
-    assert headline(shown) == ("UNVERIFIED", "warn", f"For a.org, {why}.")
+    assert headline(shown) == ("UNVERIFIED", "warn", f"a.org: {why}.")
     shown["loadbalancers"]["unknown"] = 2
     assert headline(shown).detail == "2 names are not known to be healthy; see below."
     shown["troubled"].append(waiting | {"name": "b.org"})
-    assert headline(shown).detail == f"For each of 2 names, {why}."
+    assert headline(shown).detail == f"For 2 names: {why}."
 
 
 def test_health_event_names_its_load_balancer() -> None:
