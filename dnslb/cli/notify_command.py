@@ -54,8 +54,9 @@ async def _send_heartbeat(url: str, receiver: str) -> None:
 
 async def _send_test_alert(config: Config) -> None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
-    from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - as above
-    from dnslb.daemon.notify.incidents import Notification  # noqa: PLC0415
+    from dnslb.daemon.alert_labels import label_of  # noqa: PLC0415 - as above
+    from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415
+    from dnslb.daemon.notify.incidents import Headline, Notification  # noqa: PLC0415
     from dnslb.model.notified_incidents import Incident  # noqa: PLC0415
     from dnslb.model.status import StatusAlert  # noqa: PLC0415
     from dnslb.net.clock import wall_s  # noqa: PLC0415
@@ -65,6 +66,7 @@ async def _send_test_alert(config: Config) -> None:
     sentence = f"test alert from {config.instance_id}: nothing is wrong"
     row = StatusAlert("warning", "test", config.instance_id, wall, sentence, "no action is needed")
     incident = Incident(f"test-{int(wall)}", "warning", wall, sentence, ())
-    for message in (Notification(incident, "firing", (row,)), Notification(incident, "resolved")):
+    resolved = Notification(incident, "resolved", headline=Headline(label_of(row)))
+    for message in (Notification(incident, "firing", (row,)), resolved):
         if (refused := await delivery.deliver(message, wall)) is not None:
             raise DnslbError(f"notify test: {refused.why}")

@@ -11,13 +11,10 @@ from collections.abc import Callable, Container, Mapping
 
 import trio
 
+from dnslb.api.alert_titles import alert_title, has_change_id
+from dnslb.daemon.alert_labels import label_of
 from dnslb.daemon.alert_log_fields import AlertSubjects
-from dnslb.daemon.alert_log_resolution import (
-    find_successor,
-    missing_evidence,
-    quote_alert,
-    why_still_true,
-)
+from dnslb.daemon.alert_log_resolution import find_successor, missing_evidence, why_still_true
 from dnslb.daemon.alert_log_throttle import (
     LINES_PER_S,
     AlertChange,
@@ -123,15 +120,16 @@ class AlertLog:
         if self._is_stopping:
             return
         fields = _fields(alert, "resolved", about)
-        quoted, lb = quote_alert(alert), about.get("lb")
+        lb = about.get("lb")
+        label = label_of(alert, lb)
         if (successor := find_successor(alert, lb, older, status)) is not None:
-            text = f"alert replaced: {quoted} is superseded by {quote_alert(successor)}"
-        elif why := self._why_not_evaluated(alert, about, status):
-            text = f"alert closed: cannot recheck {quoted}, because {why}"
-        elif why := why_still_true(alert, about, status):
-            text = f"alert closed: {why}"
+            text = f"alert replaced: {_describe_replacement(alert, lb, successor)}"
+        elif why := self._why_not_evaluated(alert, about, status) or why_still_true(
+            alert, about, status
+        ):
+            text = f"alert closed: {label}; {why}"
         else:
-            text = f"alert resolved: was {quoted}"
+            text = f"alert resolved: {label}"
             if lb and lb not in status.loadbalancers:
                 text += f"; {lb} was removed from the configuration"
             if alert.kind == "not-published" and alert.subject != MORE:
@@ -143,13 +141,23 @@ class AlertLog:
     ) -> str | None:
         """Explain why this instance cannot tell whether an ended alert is still true, or None."""
         why = self._why_unchecked(alert.kind, alert.subject)
+        why = why and f"cannot be checked because {why}"
         if not why and self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
-            why = "this instance is no longer the leader"
+            why = "the next leader raises it again if it still applies"
         if not why:
-            return missing_evidence(alert, about, status)
+            missing = missing_evidence(alert, about, status)
+            return missing and f"cannot be checked while {missing}"
         # A change in the cluster ended the alert, so its return does not count as flapping.
         self._changes.forget((alert.kind, alert.subject))
         return why
+
+
+def _describe_replacement(alert: StatusAlert, lb: str | None, successor: StatusAlert) -> str:
+    if has_change_id(alert.kind) and successor.kind == alert.kind:
+        return f"held change {alert.subject} is now change {successor.subject}"
+    is_same = successor.subject == alert.subject
+    new = alert_title(successor.kind, successor.severity) if is_same else label_of(successor)
+    return f"{label_of(alert, lb)}, now reported as: {new}"
 
 
 def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:

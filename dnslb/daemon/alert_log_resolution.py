@@ -7,7 +7,6 @@ if another alert took over (`find_successor`), if the evidence for evaluating it
 
 from __future__ import annotations
 
-import re
 from collections.abc import Container, Iterator, Mapping
 
 from dnslb.daemon.alert_log_fields import AlertSubjects
@@ -16,8 +15,6 @@ from dnslb.decide.alerts.root_causes import link_to_root_causes, root_causes_by_
 from dnslb.model.config_warnings import LOCAL_ONLY_ADDRESSES
 from dnslb.model.status import MORE, OUTAGE, SEVERITIES, LoadBalancerView, Status, StatusAlert
 
-_CLAUSE_END = re.compile(r'"[^"]*"|\([^()]*\)|([;.] |, so )')
-"""Matches the end of a clause in its group, skipping quoted and parenthesized text."""
 _HEALTH_KINDS = ("all-down", "degraded", "disagreement", "family-down")
 _SITE_KINDS = ("site-degraded", "site-down")
 _TOPIC_OF_KIND = {
@@ -33,17 +30,6 @@ _TOPIC_OF_KIND = {
     for kind in kinds
 }
 """Groups the kinds that report different states of the same thing."""
-
-
-def quote_alert(alert: StatusAlert) -> str:
-    """Return the first clause of an alert's text in quotes, to identify it once it has ended.
-
-    A statement such as "X is healthy" would be false if the alert ended for another reason, such as
-    the removal of X. The later clauses hold effects and advice, which no longer matter.
-    """
-    ends = (found.start() for found in _CLAUSE_END.finditer(alert.sentence) if found[1])
-    clause = alert.sentence[: next(ends, None)].replace('"', "'")
-    return f'"{clause}"'
 
 
 def find_successor(
@@ -76,14 +62,15 @@ def _topic(kind: str) -> str:
 def missing_evidence(alert: StatusAlert, about: Mapping[str, str], status: Status) -> str | None:
     """Explain why this status cannot tell whether an ended alert is still true, or return None.
 
-    ``about`` has the alert's ``lb`` and ``address`` log fields.
+    The text follows "cannot be checked while". ``about`` has the alert's ``lb`` and ``address`` log
+    fields.
     """
     if alert.kind in (*_HEALTH_KINDS, *_SITE_KINDS, OUTAGE):
         return _missing_health(alert, about, status)
     if alert.kind == "agent-suspect" and any(
         agent.name == alert.subject and not agent.fresh for agent in status.agents
     ):
-        return f"agent {alert.subject} has no vote"
+        return f"agent {alert.subject} is not reporting"
     view = status.loadbalancers.get(alert.subject) if alert.kind == "no-zone" else None
     if view and view.zone is None and any(row.kind == "zone-unknown" for row in status.attention):
         return f"the zone lookup for {view.name} is failing"
@@ -94,14 +81,14 @@ def _missing_health(alert: StatusAlert, about: Mapping[str, str], status: Status
     addresses = about.get("address", "").split(",")
     for view in _views_of(alert, about, status):
         if view.frozen is not None:
-            return f"dnslb has stopped updating {view.name}"
+            return f"dnslb is not updating {view.name}"
         if alert.kind != OUTAGE and view.state == "unknown":
             return f"the health of {view.name} is unknown"
         for one in view.endpoints if view.state != "healthy" else ():
             if one.endpoint.address in addresses and one.verdict.state == "unknown":
                 return f"the health of {one.endpoint.address.removesuffix('.')} is unknown"
     if any(row.kind == "no-quorum-of-agents" for row in status.attention):
-        return "too few agents have a vote"
+        return "too few agents are reporting"
     return None
 
 
@@ -117,13 +104,13 @@ def _views_of(
 def why_still_true(alert: StatusAlert, about: Mapping[str, str], status: Status) -> str | None:
     """Explain why an alert has ended although its text is still true, or return None."""
     if alert.kind.startswith("held-") and alert.subject in status.operator.dropped:
-        return f"change {alert.subject} was rejected; it was held because {quote_alert(alert)}"
+        return "the change was rejected"
     view = status.loadbalancers.get(alert.subject) if alert.kind == "loopback-published" else None
     if view and any(one.endpoint.address in LOCAL_ONLY_ADDRESSES for one in view.endpoints):
-        return f"{quote_alert(alert)} is still true, but that address is not in use at the moment"
+        return "the address is still configured, but is not in use now"
     # A follower's outage alert gives way to the leader's, which may have another subject.
     addresses = about.get("address", "").split(",")
     for view in _views_of(alert, about, status) if alert.kind == OUTAGE else ():
         if any(death.address in addresses for death in view.deaths):
-            return f"{quote_alert(alert)} is now reported in another outage alert"
+            return "the failure is now reported in another alert"
     return None

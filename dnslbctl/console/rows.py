@@ -13,7 +13,7 @@ from dnslb.api.codec import from_time
 from dnslbctl import display_terms as words, sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
 from dnslbctl.output import Span, Terminal, sanitize, short_duration, time_left
-from dnslbctl.pages.alerts import display_subject, rejected_change_ids
+from dnslbctl.pages.alerts import rejected_change_ids, subject_of_alert
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
 from dnslbctl.pages.events import event_message
@@ -34,8 +34,6 @@ Compare with these constants, not with string literals.
 REPAIR = "Troubleshoot"
 """The label of `x` for alerts that have no form, where it shows suggested shell commands."""
 ZONE_ERRORS = ("zone-error", "zone-errors")
-_KINDS_WITHOUT_SUBJECT = ("outage", "server-silent")
-"""Kinds of alert that are listed without their subject, because the message is enough."""
 _NEXT_STEP_BY_KIND = {
     "released": RELEASE,
     "paused": RESUME,
@@ -84,19 +82,13 @@ class RowFormatter(RenderContext):
     def _alert_text(self, row: messages.Attention) -> str:
         """Return an alert's message, prefixed with its subject unless it already names it."""
         subject, sentence = self.subject_of(row), row["sentence"]
-        is_named = row["kind"] in _KINDS_WITHOUT_SUBJECT or subject in sentence.partition(": ")[0]
+        is_named = row["kind"] == "server-silent" or subject in sentence.partition(": ")[0]
         return sentence if is_named else f"{subject}: {sentence}"
 
     def subject_of(self, row: messages.Attention) -> str:
-        """Return a readable subject for an alert.
-
-        A held change is shown by its record instead of its id. An outage is shown as "outage",
-        because its subject names only one of many failed endpoints.
-        """
-        if row["kind"] == "outage":
-            return "outage"
+        """Return an alert's subject for display, with a held change's record instead of its id."""
         held = self.picture.held_change(row["subject"])
-        return display_subject(row) if held is None else f"{held['name']} {held['type']}"
+        return subject_of_alert(row) if held is None else f"{held['name']} {held['type']}"
 
     def action_label(self, row: messages.Attention) -> str:
         """Return the label of what `x` does for an alert, or "" if it does nothing."""

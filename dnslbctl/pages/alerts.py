@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, RenderContext
+from dnslb.api.alert_titles import alert_title, display_subject
+from dnslbctl.display_terms import SEVERITIES, RenderContext
 from dnslbctl.output import Line, Terminal, paragraph, sanitize, since
 
 if TYPE_CHECKING:
@@ -15,62 +16,10 @@ OUTAGE = "outage"
 """The kind of alert for many simultaneous failures; its subject names only one of them."""
 _MORE = "more"
 """The subject of the alert that stands for the unlisted alerts of its kind."""
-_KIND_TITLES = {
-    "agent-refused": "agent rejected",
-    "agent-silent": "agent not voting",
-    "agent-suspect": "agent unreliable",
-    "all-down": "all endpoints down",
-    "awaited": "waiting for health checks",
-    "bulk-refused": "bulk request rejected",
-    "certificate-ends": "certificate expiry",
-    "certificate-not-in-force": "certificate not in use",
-    "cname": "record type conflict",
-    "config-differs": "configuration mismatch",
-    "config-refused": "reload rejected",
-    "config-restart": "restart required",
-    "dead-hint": "failed address in HTTPS record",
-    "decides-alone": "health reports not shared",
-    "disagreement": "agents disagree",
-    "disagreements": "agents disagree",
-    "endpoints-from": "discovery problem",
-    "family-down": "address family down",
-    "frozen": "not updated",
-    "gate-closed": "failover blocked",
-    "held-configuration": "configuration needs approval",
-    "held-drift": "edited outside dnslb",
-    "held-first-contact": "unmanaged record",
-    "held-return": "failback needs approval",
-    "held-wildcard": "wildcard conflict",
-    "held-withdrawal": "needs approval",
-    "long-ttl": "TTL slows failover",
-    "no-quorum-of-agents": "too few votes",
-    "not-loaded": "zone file not loaded",
-    "not-ready": "cannot fail over",
-    "plan-refused": "safety check failed",
-    "raft-address": "member address mismatch",
-    "raft-copy": "cloned member",
-    "raft-no-leader": "no leader",
-    "raft-no-reserve": "no failure tolerance",
-    "raft-refused": "connection rejected",
-    "raft-silent": "member unreachable",
-    "raft-slow": "unstable leadership",
-    "raft-waiting": "cluster setup incomplete",
-    "released": "removed from the configuration",
-    "resigned": "fenced out",
-    "rival-writer": "conflicting writer",
-    "serial-not-raised": "zone serial not incremented",
-    "server-silent": "DNS server unreachable",
-    "signatures-ended": "DNSSEC signatures expired",
-    "unknown": "health unknown",
-    "visitors": "auto-detected check problem",
-    "would-empty": "update would remove all addresses",
-    "zone-unknown": "zone lookup failed",
-    **{f"endless-{kind}": "override without expiry" for kind in OVERRIDE_LABELS},
-    **{f"ending-{kind}": "override expires soon" for kind in OVERRIDE_LABELS},
-}
-"""The title for each alert kind that does not explain itself.
+_KINDS_NOT_SHOWN = (OUTAGE, "released")
+"""The kinds that would contradict their alert.
 
-The kind is shown after the title, because the troubleshooting guide lists alerts by kind.
+An endpoint failure is not an outage, and the advice of "released" is to release the name.
 """
 
 
@@ -108,30 +57,21 @@ def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal)
     for row in rows:
         mark, word, tone = SEVERITIES[row["severity"]]
         head = terminal.paint(f"{terminal.mark(mark)} {word.upper()}", tone)
-        what = terminal.paint(sanitize(_title(row)), "bold") + _kind(row, row["subject"])
+        what = terminal.paint(_heading(row, subject_of_alert(row)), "bold")
         age = since(row["since"], at)
         # A name may have gone down long after the first of an outage's endpoints failed.
         is_outage = row["kind"] == OUTAGE and row["severity"] != "info"
-        lines.append(f"{head}  {what}, {f'alert raised {age} ago' if is_outage else f'for {age}'}")
+        when = f"alert raised {age} ago" if is_outage else f"for {age}"
+        lines.append(f"{head}  {what}, {when}{_kind_suffix(row)}")
         lines += paragraph(row["sentence"], terminal, 4)
         if row["next"]:
             lines += paragraph(row["next"], terminal, 12, f"    {terminal.mark('to'):<2}next: ")
     return lines
 
 
-def _title(row: messages.Attention) -> str:
-    if row["kind"] == OUTAGE:
-        return "endpoint failure" if row["severity"] == "info" else OUTAGE
-    # A failback is approved by its name or site, which is not a change id.
-    is_id = row["kind"] != "held-return" and row["subject"] in row.get("about", {}).get("held", ())
-    return f"change {row['subject']}" if is_id else display_subject(row)
-
-
-def display_subject(row: messages.Attention) -> str:
-    """Return an alert's subject for display, where the stored identifier would read badly."""
-    if row["kind"] == "server-silent":
-        return row.get("about", {}).get("server", row["subject"])
-    return row["subject"].removeprefix("-") if row["kind"] == "config-restart" else row["subject"]
+def subject_of_alert(row: messages.Attention) -> str:
+    """Return an alert's subject for display, or "" if it adds nothing to the title."""
+    return display_subject(row["kind"], row["subject"], row.get("about", {}).get("server", ""))
 
 
 def alert_lines(
@@ -150,8 +90,8 @@ def alert_lines(
     lines: list[Line] = [
         [
             (f"{sight.mark(mark)} {word}  ", tone),
-            (sanitize(subject), "bold"),
-            (f"{_kind(row, subject)}, for {sight.since(row['since'])}", "dim"),
+            (_heading(row, subject), "bold"),
+            (f", for {sight.since(row['since'])}{_kind_suffix(row)}", "dim"),
         ],
         *body,
     ]
@@ -163,12 +103,13 @@ def alert_lines(
     return lines
 
 
-def _kind(row: messages.Attention, subject: str) -> str:
-    kind = sanitize(row["kind"])
-    if kind in (subject, OUTAGE):
-        return ""
-    title = _KIND_TITLES.get(kind, kind)
-    if kind == "server-silent" and "server" not in row.get("about", {}):
-        title = "unreachable"  # The subject is already "the DNS server".
-    # The kind "released" would contradict that alert's advice, which is to release the name.
-    return f"  {title}" if kind in (*title.split(), "released") else f"  {title} ({kind})"
+def _heading(row: messages.Attention, subject: str) -> str:
+    title = alert_title(row["kind"], row["severity"])
+    return sanitize(f"{title}: {subject}" if subject else title)
+
+
+def _kind_suffix(row: messages.Attention) -> str:
+    """Return the kind in brackets, because the troubleshooting guide lists alerts by kind."""
+    kind = row["kind"]
+    is_omitted = kind in (*_KINDS_NOT_SHOWN, *alert_title(kind, row["severity"]).split())
+    return "" if is_omitted else f" [{sanitize(kind)}]"

@@ -88,24 +88,14 @@ def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     assert fired["fields"] == {**identity, "state": "firing", "next": "fix it"}
     assert bench.show(one, after_s=86400) == []
     (resolved,) = bench.show()
-    assert brief([resolved]) == ['info alert resolved: was "it failed"']
+    assert brief([resolved]) == ["info alert resolved: no leader"]
     assert resolved["fields"] == {**identity, "state": "resolved"}
 
 
-@pytest.mark.parametrize(
-    ("text", "quoted"),
-    [
-        ("192.0.2.1 failed; 1 of 2 endpoints healthy", "192.0.2.1 failed"),
-        ("it is down, so nothing changes", "it is down"),
-        ("it was changed. It should not be", "it was changed"),
-        ('paused by kim, reason "a; b"', "paused by kim, reason 'a; b'"),
-        ("no response (timeout; retried); check it", "no response (timeout; retried)"),
-    ],
-)
-def test_resolved_line_quotes_the_first_clause_of_the_alert(text: str, quoted: str) -> None:
+def test_resolved_line_has_the_title_and_subject_instead_of_the_text() -> None:
     bench = Bench()
-    bench.show(alert("warning", "paused", text=text))
-    assert brief(bench.show()) == [f'info alert resolved: was "{quoted}"']
+    bench.show(alert("critical", "outage", "192.0.2.1")._replace(facts=AlertFacts(names=(WWW,))))
+    assert brief(bench.show()) == [f"info alert resolved: outage ({WWW})"]
 
 
 def test_resolved_line_reports_that_the_name_was_removed() -> None:
@@ -120,7 +110,7 @@ def test_held_change_with_a_new_id_is_logged_as_replaced() -> None:
     bench = Bench()
     bench.show(alert("critical", "held-withdrawal", "c1"))
     _, ended = bench.show(alert("critical", "held-withdrawal", "c2", "it spread; see why"))
-    assert ended["msg"] == 'alert replaced: "it failed" is superseded by "it spread"'
+    assert ended["msg"] == "alert replaced: held change c1 is now change c2"
 
 
 def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
@@ -131,30 +121,42 @@ def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
 
 
 @pytest.mark.parametrize(
-    ("before", "after"),
+    ("before", "after", "text"),
     [
-        (("no-zone", WWW), ("zone-unknown", WWW)),
-        (("degraded", WWW), ("all-down", WWW)),
-        (("raft-refused", "m3"), ("raft-silent", "m3")),
-        (("raft-no-reserve", "cluster"), ("raft-silent", "m3")),
-        (("zone-error", "example.org"), ("server-silent", "the DNS server")),
+        (("no-zone", WWW), ("zone-unknown", WWW), f"zone not found ({WWW})|zone lookup failed"),
+        (("degraded", WWW), ("all-down", WWW), f"degraded ({WWW})|all endpoints down"),
+        (
+            ("raft-refused", "m3"),
+            ("raft-silent", "m3"),
+            "connection rejected (m3)|member unreachable",
+        ),
+        (
+            ("raft-no-reserve", "cluster"),
+            ("raft-silent", "m3"),
+            "no failure tolerance|member unreachable (m3)",
+        ),
+        (
+            ("zone-error", "example.org"),
+            ("server-silent", "the DNS server"),
+            "zone error (example.org)|DNS server unreachable",
+        ),
     ],
 )
 def test_alert_that_another_takes_over_is_logged_as_replaced(
-    before: tuple[str, str], after: tuple[str, str]
+    before: tuple[str, str], after: tuple[str, str], text: str
 ) -> None:
     bench = Bench(loadbalancers={WWW: replace(lb(WWW, ep("http://192.0.2.1:80")), zone=None)})
     bench.show(alert("critical", *before))
     _, ended = bench.show(alert("critical", *after, "it spread"))
-    assert ended["msg"] == 'alert replaced: "it failed" is superseded by "it spread"'
+    assert ended["msg"] == "alert replaced: " + text.replace("|", ", now reported as: ")
 
 
 def test_recovery_is_not_mistaken_for_a_replacement() -> None:
     bench, degraded = Bench(), alert("warning", "degraded")
     bench.show(alert("critical", "all-down"))
-    assert brief(bench.show(degraded))[-1] == 'info alert resolved: was "it failed"'
+    assert brief(bench.show(degraded))[-1] == f"info alert resolved: all endpoints down ({WWW})"
     bench.show(degraded, alert("warning", "family-down"))
-    assert brief(bench.show(degraded)) == ['info alert resolved: was "it failed"']
+    assert brief(bench.show(degraded)) == [f"info alert resolved: address family down ({WWW})"]
 
 
 @pytest.mark.parametrize(
@@ -175,7 +177,8 @@ def test_alert_that_cannot_be_evaluated_is_closed_not_resolved(
     one = one._replace(facts=AlertFacts(names=(WWW,)))
     bench.show(lookup, one)
     (closed,) = bench.show(lookup)
-    assert closed["msg"] == f'alert closed: cannot recheck "it failed", because {obstacle}'
+    assert closed["msg"].startswith("alert closed: ")
+    assert closed["msg"].endswith(f" ({WWW}); cannot be checked while {obstacle}")
     assert closed["fields"]["state"] == "resolved"
 
 
@@ -192,7 +195,10 @@ def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
     zone, agent = alert("critical", "zone-error", "example.org"), alert("warning", "agent-silent")
     bench.show(zone, agent, lease=lease)
     (closed,) = bench.show(agent)
-    assert closed["msg"].endswith("because this instance is no longer the leader")
+    assert closed["msg"] == (
+        "alert closed: zone error (example.org); "
+        "the next leader raises it again if it still applies"
+    )
     (resolved,) = bench.show(after_s=10)
     assert resolved["msg"].startswith("alert resolved: ")
 
@@ -204,9 +210,11 @@ def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None
     )
     for _ in range(4):
         assert brief(bench.show(zone, after_s=5)) == ["error alert firing: it failed"]
-        assert brief(bench.show()) == [
-            'info alert closed: cannot recheck "it failed", because the leader changed'
-        ]
+        (closed,) = brief(bench.show())
+        assert closed == (
+            "info alert closed: zone error (example.org); "
+            "cannot be checked because the leader changed"
+        )
     bench.show(alert("critical", "raft-no-leader"))
     assert bench.show()[0]["msg"].startswith("alert resolved: ")
 
@@ -219,7 +227,7 @@ def test_alert_of_a_rejected_change_is_closed_not_resolved() -> None:
     )
     bench.status = replace(bench.status, operator=operator)
     assert brief(bench.show()) == [
-        'info alert closed: change 4b3235b0 was rejected; it was held because "it failed"'
+        "info alert closed: unmanaged record (change 4b3235b0); the change was rejected"
     ]
 
 
@@ -259,7 +267,8 @@ def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
     assert [line["level"] for line in bench.show(one._replace(severity="critical"))] == ["error"]
     other = alert("info", "paused")
     assert bench.show(other) == []
-    assert 'info alert resolved: was "it failed"' in brief(bench.show(other, after_s=STABLE_S))
+    resolved = f"info alert resolved: agent not reporting ({WWW})"
+    assert resolved in brief(bench.show(other, after_s=STABLE_S))
 
 
 def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> None:

@@ -22,7 +22,7 @@ from dnslb.config.notify import NotifyConfig, with_login
 from dnslb.config.value_parsing import Secret, read_secret
 from dnslb.daemon.notify import delivery
 from dnslb.daemon.notify.delivery import Delivery, WebhookClient, build_payload, signature
-from dnslb.daemon.notify.incidents import Notification
+from dnslb.daemon.notify.incidents import Headline, Notification
 from dnslb.model.http_options import SourcedValue
 from dnslb.model.notified_incidents import Incident
 from dnslb.model.status import StatusAlert
@@ -31,7 +31,8 @@ from tests.tidy import ROOT
 
 ROW = StatusAlert("critical", "all-down", "www", 1000.0, "www is down: a & b", "dnslbctl why www")
 INCIDENT = Incident("5f0c", "critical", 1000.0, "www is down: a & b", ())
-FIRING, RESOLVED = Notification(INCIDENT, "firing", (ROW,)), Notification(INCIDENT, "resolved")
+FIRING = Notification(INCIDENT, "firing", (ROW,))
+RESOLVED = Notification(INCIDENT, "resolved", headline=Headline("outage (www)", 2))
 KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 EXAMPLES = dict(
     re.findall(
@@ -342,7 +343,7 @@ async def test_a_command_gets_the_message_and_no_secrets(
     assert await deliver(config, RESOLVED, 1762.0) is None
     message = json.loads((tmp_path / "message").read_text())
     assert message["text"] == (
-        'resolved after 12m42s: was "www is down: a & b" (the alert began at 1970-01-01T00:16:40Z)'
+        "resolved: outage (www) and 2 other alerts, which began at 1970-01-01T00:16:40Z"
     )
     variables = (tmp_path / "env").read_text()
     assert "DNSLB_STATE=resolved\n" in variables

@@ -85,7 +85,18 @@ def test_alert_burst_yields_one_firing_and_one_resolved_message(scene: Scene) ->
     scene.end(SILENT)
     assert scene.wait(2 * GONE_S) == ["resolved www0: all-down (and 15 other alerts)"]
     assert scene.messages[0].incident.id == scene.messages[1].incident.id
+    assert {one.headline for one in scene.messages} == {("all endpoints down (www0)", 15)}
     assert scene.log.told == ()
+
+
+def test_resolved_message_names_its_alert_after_a_restart(scene: Scene) -> None:
+    scene.begin(SILENT, severity="warning")
+    scene.begin(DOWN)
+    scene.wait(WARNING_S)
+    later = Scene(scene.log.told)
+    later.wait(START_S + GONE_S)
+    (resolved,) = later.messages
+    assert (resolved.state, resolved.headline) == ("resolved", ("all endpoints down (www)", 1))
 
 
 @pytest.mark.parametrize("grouped_alike", [True, False])

@@ -20,7 +20,6 @@ import trio
 from dnslb.api.codec import encode, to_time
 from dnslb.config.http_options import read_headers
 from dnslb.config.notify import NotifyConfig, is_url, with_login
-from dnslb.config.value_parsing import format_duration
 from dnslb.control.serializers import alert_message
 from dnslb.daemon.logs import mask_secret
 from dnslb.daemon.notify.incidents import Notification
@@ -195,7 +194,7 @@ def build_payload(message: Notification, instance_id: str, wall: float) -> dict[
         "state": message.state,
         "severity": incident.severity,
         "summary": incident.summary,
-        "text": _to_text(message, wall),
+        "text": _to_text(message),
         "instance_id": instance_id,
         "since": to_time(incident.since_wall),
         "at": to_time(wall),
@@ -204,14 +203,12 @@ def build_payload(message: Notification, instance_id: str, wall: float) -> dict[
     }
 
 
-def _to_text(message: Notification, wall: float) -> str:
-    incident = message.incident
+def _to_text(message: Notification) -> str:
     if message.state == "resolved":
-        lasted_s = max(0, round(wall - incident.since_wall))
-        return (
-            f'resolved after {format_duration(lasted_s)}: was "{incident.summary}" '
-            f"(the alert began at {format_time(incident.since_wall)})"
-        )
+        # No duration is given, because this is sent at least a minute after the alerts ended.
+        label, others = message.headline
+        more = f" and {plural(others, 'other alert')}" if others else ""
+        return f"resolved: {label}{more}, which began at {format_time(message.incident.since_wall)}"
     lines = []
     for row in message.rows[:PROBLEMS_MAX]:
         lines += [f"{row.severity}: {row.sentence}", f"  next: {row.next}"]

@@ -12,6 +12,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
+from dnslb.api.alert_titles import alert_label, display_subject, has_change_id
+from dnslb.daemon.alert_labels import label_of
 from dnslb.decide.alerts.root_causes import root_causes_by_subject
 from dnslb.decide.explanations import plural
 from dnslb.model.current_time import Now
@@ -73,6 +75,23 @@ def problems_in(status: Status) -> dict[Key, StatusAlert]:
     return found
 
 
+class Headline(NamedTuple):
+    """How log lines and resolved notifications refer to an incident."""
+
+    label: str
+    """The title and subject of its most severe alert."""
+    others: int = 0
+    """The number of its other alerts."""
+
+    @property
+    def with_others(self) -> str:
+        return f", with {plural(self.others, 'other alert')}" if self.others else ""
+
+
+_UNKNOWN_HEADLINE = Headline("an earlier alert")
+"""The headline of an incident whose alerts had all ended before a restart or leader change."""
+
+
 @dataclass(frozen=True, slots=True)
 class Notification:
     """A notification that an incident is firing or has resolved."""
@@ -81,6 +100,7 @@ class Notification:
     state: Literal["firing", "resolved"]
     rows: tuple[StatusAlert, ...] = ()
     """The incident's firing alerts, most severe first; empty once it has resolved."""
+    headline: Headline = _UNKNOWN_HEADLINE
 
     @property
     def id(self) -> str:
@@ -112,6 +132,8 @@ class IncidentLog:
         # The incidents that have been notified. The caller must store them after each change: a
         # delivery, or an alert joining or leaving an incident.
         self.told = tuple(told)
+        # By incident id. Headlines are not stored, so a restart derives them from the alerts' keys.
+        self._headlines = {one.id: _stored_headline(one) for one in self.told if one.problems}
         self._resolve_not_before_mono = now.mono + START_S - GONE_S
         self._rows: Mapping[Key, StatusAlert] = {}
         self._pending_alerts: dict[Key, _PendingAlert] = {}
@@ -129,6 +151,8 @@ class IncidentLog:
             untold = tuple(
                 p for p in self._undelivered.problems if _notified_severity(known, p[:2]) is None
             )
+            if not untold:
+                self._headlines.pop(self._undelivered.id, None)
             self._undelivered = replace(self._undelivered, problems=untold) if untold else None
         new = {k: seen for k, seen in self._pending_alerts.items() if now.mono - seen.last < GONE_S}
         for key, row in rows.items():
@@ -160,7 +184,9 @@ class IncidentLog:
             return None
         # Send the resolved incident with the fewest delivery attempts, so that one rejected
         # notification does not block the rest.
-        return Notification(min(over, key=lambda one: self._attempts.get(one.id, 0)), "resolved")
+        incident = min(over, key=lambda one: self._attempts.get(one.id, 0))
+        headline = self._headlines.get(incident.id, _UNKNOWN_HEADLINE)
+        return Notification(incident, "resolved", headline=headline)
 
     def delivered(self, message: Notification, now: Now) -> None:
         incident = message.incident
@@ -168,6 +194,7 @@ class IncidentLog:
         self._forget(incident)
         if message.state == "firing":
             self.told += (incident,)
+            self._headlines[incident.id] = message.headline
             if not is_known:
                 self._begun_at[incident.severity] = now.mono
 
@@ -181,6 +208,7 @@ class IncidentLog:
         if message.state == "firing":
             if not self._is_known(incident):
                 self._undelivered = incident
+                self._headlines[incident.id] = message.headline
             return
         self._attempts[incident.id] = self._attempts.get(incident.id, 0) + 1
         if self._attempts[incident.id] >= RESOLVED_TRIES_MAX:
@@ -188,6 +216,7 @@ class IncidentLog:
 
     def _forget(self, incident: Incident) -> None:
         self._attempts.pop(incident.id, None)
+        self._headlines.pop(incident.id, None)
         self.told = tuple(one for one in self.told if one.id != incident.id)
         if self._undelivered is not None and self._undelivered.id == incident.id:
             self._undelivered = None
@@ -306,7 +335,16 @@ class IncidentLog:
             rows[0].sentence + more,
             _collapse_into_summaries(problems),
         )
-        return Notification(incident, "firing", rows)
+        return Notification(incident, "firing", rows, Headline(label_of(rows[0]), others))
+
+
+def _stored_headline(incident: Incident) -> Headline:
+    """Return the headline of an incident that was notified before a restart or leader change."""
+    kind, subject, severity = min(incident.problems, key=lambda one: SEVERITIES.index(one[2]))
+    # A held change is stored under its RRset, not its id.
+    is_rrset = has_change_id(kind) and subject != MORE
+    shown = subject if is_rrset else display_subject(kind, subject)
+    return Headline(alert_label(kind, severity, shown), len(incident.problems) - 1)
 
 
 def _notified_severity(known: Mapping[Key, Severity], key: Key) -> Severity | None:

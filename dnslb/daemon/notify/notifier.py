@@ -18,7 +18,6 @@ from dnslb.config.config import Config
 from dnslb.config.notify import NotifyConfig
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.incidents import IncidentLog, Notification, problems_in
-from dnslb.decide.explanations import format_time
 from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
 from dnslb.model.notified_incidents import Incident
@@ -174,9 +173,8 @@ class AlertNotifier:
             self._failures, self._failed_last = 0, None
             self._alerts.clear(FAILED)
             incidents.delivered(message, self._clock.now())
-            text = f'notification sent for the {message.state} alert "{message.incident.summary}"'
-            if message.state == "resolved":
-                text += f", which began at {format_time(message.incident.since_wall)}"
+            headline = message.headline
+            text = f"notification sent: {headline.label} is {message.state}{headline.with_others}"
             self._note("notified", text, incident=message.incident.id)
             return
         self._failures, self._failed_last = self._failures + 1, incidents
