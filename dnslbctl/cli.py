@@ -351,6 +351,11 @@ def _require_command(name: str) -> CommandSpec:
         return verb
     if name in _DNSLB_COMMANDS:
         raise UsageError(f"unknown command {name!r}; did you mean dnslb {name}?")
+    from dnslbctl import raft_usage  # noqa: PLC0415 - only after a typing mistake
+
+    # "state" and "stats" are more likely to mean "status".
+    if raft_usage.canonical_name(name) in raft_usage.COMMANDS.keys() - {"state", "stats"}:
+        raise UsageError(f"unknown command {name!r}; did you mean {PROGRAM} raft {name}?")
     raise UsageError(f"unknown command {name!r}{suggest_closest(name, [v.name for v in COMMANDS])}")
 
 

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from dnslb.cli.certificate_roles_lifetimes import DAYS, Role
+from dnslb.config.errors import cannot_read
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.file_io_timeouts import read_file
 from dnslb.net.tls import INSTANCE_PREFIX, ROLE_PREFIX
@@ -290,7 +291,7 @@ def _read(path: Path) -> bytes:
     try:
         content = read_file(path, FILE_BYTES_MAX)
     except OSError as error:
-        raise LocalError(f"{path} cannot be read: {error.strerror}") from error
+        raise LocalError(cannot_read(path, error.strerror)) from error
     if len(content) > FILE_BYTES_MAX:
         raise DnslbError(f"{path} is larger than {FILE_BYTES_MAX} bytes: expected a PEM file")
     return content

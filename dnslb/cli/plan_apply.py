@@ -117,11 +117,11 @@ async def apply_advice(config: Config, changes: Sequence[NetChange]) -> str | No
         zones = {change.zone for change in changes}
         if errors := [z["error"] for z in status["zones"] if z["error"] and z["name"] in zones]:
             return f"the running dnslb cannot apply all of these changes: {errors[0]}"
-        if all(row["state"] != "held" for row in rows):
+        if not (held := [row["id"] for row in rows if row["state"] == "held"]):
             return "the running dnslb applies these changes automatically"
         return (
-            "the running dnslb holds this plan for approval; to apply it, repeat this command "
-            f"with --apply {plan_id(changes)}"
+            f"this plan needs approval ({'held change' if len(held) == 1 else 'held changes'} "
+            f"{join_limited(held)}); repeat this command with --apply {plan_id(changes)}"
         )
     return None
 

@@ -27,7 +27,7 @@ from dnslb.model.status import Status
 from dnslb.net.sdnotify import SystemdNotifier
 
 _RESTART_REQUIRED = "this takes effect after a restart"
-_REJECTED = "reload rejected, the previous configuration is still active"
+_REJECTED = "reload rejected; the previous configuration is still active"
 
 
 def differences_needing_restart(old: Config, new: Config) -> dict[str, str]:
@@ -202,15 +202,15 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     why = change_of_providers(running, config)
     if why is not None:
         log.error("%s", why)
-        sentence = f"{_REJECTED}: {why}"
+        sentence = f"{_REJECTED}. Cause: {why}"
         _report_rejected(instance, sentence, "restart this instance")
         return CommandReply(False, (sentence,))
     try:
         instance.reconfigure(config)
     except DnslbError as error:
         log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
-        sentence = f"{_REJECTED}: {error}"
-        _report_rejected(instance, sentence, "fix the error, then reload again")
+        sentence = f"{_REJECTED}. Cause: {error}"
+        _report_rejected(instance, sentence, "correct the configuration, then reload again")
         return CommandReply(False, (sentence,))
     instance.alerts.clear(CONFIG_REFUSED)
     instance.alerts.clear(RESTART)
@@ -246,13 +246,11 @@ def _refuse(instance: Instance, problems: ConfigProblems) -> None:
     for problem in problems.problems:
         log.error("%s", problem)
     count = len(problems.problems)
-    what = "1 error" if count == 1 else f"{count} errors"
-    sentence = (
-        f"reload rejected ({what}), the previous configuration is still active; first error: "
-        f"{problems.problems[0]}"
-    )
-    step = "fix it (dnslb check --config FILE lists every error), then reload again"
-    _report_rejected(instance, sentence, step)
+    which, step = "", "correct the configuration, then reload again"
+    if count > 1:
+        which = f"First of {count} errors: "
+        step = "correct the errors that dnslb check --config FILE lists, then reload again"
+    _report_rejected(instance, f"{_REJECTED}. {which}{problems.problems[0]}", step)
 
 
 def _report_rejected(instance: Instance, sentence: str, next_step: str) -> None:

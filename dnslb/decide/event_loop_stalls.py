@@ -52,14 +52,14 @@ class StallTracker:
         if is_soon and seconds < LONG_STALL_S:
             self._unlogged.append(seconds)
             return
-        text = f"the event loop stalled for {seconds:.2f} s"
+        text = f"dnslb was unresponsive for {seconds:.2f} s (event loop stall)"
         if unlogged := self._unlogged:
             text += (
                 f", and {explanations.plural(len(unlogged), 'more time')} for up to "
                 f"{max(unlogged):.2f} s since the last such message"
             )
         if seconds < LONG_STALL_S:
-            text += "; no action is needed unless this is frequent"
+            text += "; if this is frequent, check the host's CPU load"
         else:
             text += "; check whether the host is overloaded or was suspended"
         self._log.log("stall", text, now)

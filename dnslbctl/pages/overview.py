@@ -34,7 +34,7 @@ def overview(picture: ViewModel, sight: RenderContext, *, is_stale: bool = False
 
     `is_stale` is true if the console has lost its connection to the daemon.
     """
-    nothing: Line = [("no recent write recorded", "dim")]
+    nothing: Line = [("none recorded", "dim")]
     said: tuple[tuple[str, Line], ...] = (
         ("names", _names(picture)),
         ("endpoints", _endpoints(picture, is_stale=is_stale)),
@@ -134,6 +134,8 @@ def _names(picture: ViewModel) -> Line:
         )
         if number
     ]
+    if not odd and (held := {one["name"] for one in picture.changes if one["state"] == "held"}):
+        odd = [(f", {len(held):,} with an unapproved DNS change", "warn")]
     return [
         (f"{counts['total']:,} total" if odd else f"{counts['total']:,}", "bold"),
         *(odd or [(", all healthy", "")]),

@@ -75,7 +75,7 @@ def status_page(
         lines += [*alerts_page(urgent, at, terminal), ""]
     held = _held_for_healthy_names(status, changes)
     rows: list[Sequence[Cell]] = [_loadbalancer_counts(status, held)]
-    rows += _endpoint_rows(status, held)
+    rows += _endpoint_rows(status, held, urgent)
     rows += _override_rows(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
     if status["role"] == "waiting" and not status["agents"]:
@@ -90,7 +90,12 @@ def status_page(
         rows.append(("last write", text_of(newest)))
     if times_s := failover_times_s(changes):
         summary = summarize_failover_times(times_s)
-        rows.append(("time to withdraw", f"{summary} (first failed check to DNS update)"))
+        rows.append(
+            (
+                "time to withdraw",
+                f"{summary} (from the first failed check, including pauses and retries)",
+            )
+        )
     if cached := still_cached(changes, from_time(at)):
         rows.append(("caches", (cached, "warn")))
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
@@ -126,14 +131,20 @@ def _effect_of_approval(held: Sequence[messages.Change]) -> str:
 
 
 def _endpoint_rows(
-    status: messages.Status, held: Sequence[messages.Change]
+    status: messages.Status, held: Sequence[messages.Change], alerts: Sequence[messages.Attention]
 ) -> list[Sequence[Cell]]:
-    """Return the endpoints' health and the addresses in DNS, in two rows if they may not match."""
+    """Return the endpoints' health and the addresses in DNS, in two rows if they may not match.
+
+    The effect of the `held` changes is omitted if each has an alert of its own in `alerts`.
+    """
     if not status["endpoints"]["total"]:
         return []
     health, records = _endpoint_counts(status), addresses_in_dns(status)
     if held or status["loadbalancers"]["unknown"] or status["unread_names"]:
-        return [("endpoints", health), ("records", records + _effect_of_approval(held))]
+        described = [row.get("about", {}).get("held") for row in alerts]
+        if any([one["id"]] not in described for one in held):
+            records += _effect_of_approval(held)
+        return [("endpoints", health), ("records", records)]
     return [("endpoints", f"{health}; {records}")]
 
 
@@ -142,7 +153,9 @@ def _endpoint_counts(status: messages.Status) -> str:
     if is_health_unknown(status):
         return f"{total:,}, health unknown"
     is_uncertain = status["loadbalancers"]["unknown"] and up < total
-    return f"{up:,} of {total:,} {'known to be up' if is_uncertain else 'up'}"
+    text = f"{up:,} of {total:,} {'known to be up' if is_uncertain else 'up'}"
+    has_drains = any(order["kind"] == "drain" for order in status.get("overrides", ()))
+    return f"{text} and not drained" if has_drains and up < total else text
 
 
 def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:

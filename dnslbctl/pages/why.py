@@ -166,12 +166,8 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
     if sources:
         rows.append(("discovery", ", ".join(map(sanitize, sources))))
     if why["plan_id"]:
-        # Omit term 0: it belongs to a single instance, which has no leader elections.
-        term = f" (leader term {why['term']})" if why["term"] else ""
-        # A plan id is a digest of the write, so earlier identical writes have the same one.
-        hint = f"search for plan={why['plan_id']}; the newest matches are the last write{term}"
-        rows.append(("log", hint))
-    elif in_past and why["term"]:
+        rows.append(("log", f"search for plan={why['plan_id']}"))
+    if in_past and why["term"]:
         rows.append(("term", str(why["term"])))
     if why["gate"]:
         rows.append(("startup", (why["gate"], "warn")))
@@ -251,7 +247,7 @@ def _endpoint(
         if site := override.get("site"):
             ends = f"clear site:{site}"
         expiry = format_expiry(override["expires_at"], at) if override["expires_at"] else ""
-        said = f"The {override['kind']} {expiry or 'has no expiry'}; to undo: dnslbctl {ends}"
+        said = f"The {override['kind']} {expiry or 'has no expiry'}; to end it now: dnslbctl {ends}"
         if node := override.get("node"):
             said = f"Drained while the node is cordoned; to undo: kubectl uncordon {sanitize(node)}"
         lines += [terminal.paint(line, "warn") for line in paragraph(said, terminal, 2)]

@@ -181,14 +181,14 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
         ("new a=127.0.0.1:0 -cfg dnslb.toml", "invalid address 127.0.0.1:0 for a"),
         ("new a -cfg dnslb.toml", "expected ID=HOST, such as fra-1=10.0.0.1, found 'a'"),
         ("new ../a=127.0.0.1 -cfg dnslb.toml", "expected ID=HOST"),
-        ("new a=127.0.0.1 -cfg none.toml", "none.toml cannot be read: No such file"),
+        ("new a=127.0.0.1 -cfg none.toml", "none.toml (no such file"),
         ("new a=127.0.0.1 -cfg keys/tsig.key", "is not valid TOML"),
         ("new a=127.0.0.1 -cfg dnslb.toml -debug", "unknown flag '-debug'"),
         ("nwe", "did you mean new?"),
         ("add d=127.0.0.4", "pki/cluster.json does not exist"),
         ("renew", "pki/cluster.json does not exist"),
         ("join", "expected one file, found nothing"),
-        ("join none.dnslb", "none.dnslb cannot be read: No such file"),
+        ("join none.dnslb", "cannot read none.dnslb"),
         ("join keys/tsig.key", "keys/tsig.key is not a host file"),
     ],
 )
@@ -200,7 +200,7 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
     captured = capsys.readouterr()
     assert captured.out == ""
     assert told in captured.err
-    assert captured.err.count("\n") == 1
+    assert captured.err.replace("\nusage: ", "").count("\n") == 1
     assert contents(folder) == before
 
 
@@ -230,7 +230,7 @@ def test_command_that_would_overwrite_existing_files_is_refused(
     ("wrong", "told"),
     [
         ('owner-id = "x"\nowner-idd = 1\n', "owner-idd"),
-        (COMMON.replace("keys/tsig.key", "keys/none.key"), "keys/none.key cannot be read"),
+        (COMMON.replace("keys/tsig.key", "keys/none.key"), "cannot read keys/none.key"),
         (COMMON.replace("keys/tsig.key", "raft.key"), "the name of raft.key is reserved"),
         ("instance-identifier = '''\na'''\n", "cannot rewrite the per-host settings"),
         ('agents = ["alone"]\n' + COMMON, "lists alone, which is not a member of this cluster"),

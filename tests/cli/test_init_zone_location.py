@@ -110,7 +110,7 @@ def test_named_views_yield_one_zone_each_with_their_own_keys(write: Write) -> No
 def test_missing_recursive_or_malformed_configuration_is_an_error(
     write: Write, tmp_path: Path
 ) -> None:
-    with pytest.raises(DnslbError, match="none cannot be read: No such file"):
+    with pytest.raises(DnslbError, match=r"cannot read .*none \(no such file"):
         list(named_zones(write('include "none";')))
     with pytest.raises(DnslbError, match="conf includes itself"):
         list(named_zones(write('include "conf";')))

@@ -299,7 +299,7 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
     assert captured.out == ""
     assert told in captured.err
     assert captured.err.startswith("dnslb: ")
-    assert captured.err.count("\n") == 1
+    assert captured.err.replace("\nusage: ", "").count("\n") == 1
     assert contents(pki) == before
 
 
@@ -330,7 +330,7 @@ def damage(pki: Path, how: str) -> None:
 @pytest.mark.parametrize(
     ("how", "told"),
     [
-        ("no key", "pki/ca.key cannot be read: No such file or directory"),
+        ("no key", "cannot read pki/ca.key (no such file or directory)"),
         (
             "a key of another CA",
             "the private key pki/ca.key does not match the CA certificate pki/ca.crt",
@@ -339,7 +339,7 @@ def damage(pki: Path, how: str) -> None:
         ("junk for a key", "pki/ca.key contains no valid PEM private key"),
         ("junk for a certificate", "pki/ca.crt contains no valid PEM certificate"),
         ("a huge file", "pki/ca.crt is larger than 65536 bytes: expected a PEM file"),
-        ("a directory", "pki/ca.crt cannot be read: Is a directory"),
+        ("a directory", "cannot read pki/ca.crt (is a directory)"),
         ("no CA", "pki/ca.crt is not a CA certificate"),
     ],
 )

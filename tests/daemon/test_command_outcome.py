@@ -183,7 +183,7 @@ def test_sync_reports_only_the_external_changes_that_it_reverted() -> None:
     status = picture(zones={ANSWERED.name: ANSWERED}, changes=changes)
     assert describe_result({}, status, sync(), DONE, since_wall=WALL) == (
         "zone example.org was re-read and is now in sync",
-        "www.example.org A was changed outside dnslb; dnslb withdrew 192.0.2.2 to restore it",
+        "www.example.org A was changed outside dnslb; restored it (withdrew 192.0.2.2)",
     )
 
 
@@ -193,7 +193,7 @@ def test_sync_reports_the_external_change_that_it_is_reverting() -> None:
     status = picture(www, zones={ANSWERED.name: ANSWERED}, changes=(repair,))
     assert describe_result({}, status, sync(), DONE, since_wall=WALL) == (
         "zone example.org was re-read",
-        "www.example.org A was changed outside dnslb; dnslb is withdrawing 192.0.2.2 to restore it",
+        "www.example.org A was changed outside dnslb; restoring it (withdrawing 192.0.2.2)",
     )
 
 

@@ -71,11 +71,13 @@ def test_without_verification_ttl_counts_from_the_write() -> None:
     applied = replace(GONE, state="applied")
     unseen = drained(applied, zones={"example.org": blind})
     assert until(unseen) == WALL + 40
-    said = why_too_late(unseen, ANSWER, WALL + 40, is_over=False)
-    assert said.startswith("the change could not be verified on the name servers")
-    seen = why_too_late(drained(SEEN, zones=KNOWN), ANSWER, WALL + 50, is_over=False)
-    assert seen.startswith("no name server returns the address any more")
-    assert seen.endswith("a longer --timeout")
+    said = why_too_late(unseen, ANSWER, 40, is_over=False)
+    assert "the change could not be verified on the name servers" in said
+    seen = why_too_late(drained(SEEN, zones=KNOWN), ANSWER, 49.5, is_over=False)
+    assert seen == (
+        "it is not yet safe to stop, because resolvers may cache the address for another 50s, "
+        "longer than --timeout allows"
+    )
 
 
 def test_withdrawal_missing_from_history_waits_one_ttl_from_history_start() -> None:
@@ -117,7 +119,7 @@ def test_wait_reports_when_operator_action_is_required(status: Status, why: str 
 
 def test_expired_drain_is_distinguished_from_cleared_drain() -> None:
     drain = replace(DRAIN, expires_wall=WALL + 40)
-    assert why_too_late(drained(SEEN), ANSWER, WALL + 50, is_over=True).endswith("a longer --for")
+    assert why_too_late(drained(SEEN), ANSWER, 49.5, is_over=True).endswith("a longer --for")
     over = drained(published=(A, B), operator=OperatorState())
     said = why_blocked(over, replace(drain, expires_wall=WALL), ANSWER)
     assert str(said).endswith("a longer --for")

@@ -193,8 +193,7 @@ def test_second_pause_reports_the_pause_that_it_replaces() -> None:
     world = World(settings(balancer(WWW, endpoint(SHARED, A)))).start()
     assert world.command("pause", reason="audit").sentence == "DNS updates paused"
     assert world.command("pause", reason="move").sentence == (
-        'DNS updates were already paused by kim (reason "audit"); this pause replaces that one '
-        "and lasts until resumed"
+        'DNS updates were already paused by kim (reason "audit"); replaced that pause'
     )
 
 

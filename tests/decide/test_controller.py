@@ -185,16 +185,16 @@ def test_short_stalls_are_logged_once_a_minute() -> None:
     world.feed(LoopStalled(0.2))
     world.wait(61)
     world.feed(LoopStalled(0.2))
-    told = [text.removeprefix("the event loop stalled for ") for _, text in stalls(world)]
+    told = [text.removeprefix("dnslb was unresponsive for ") for _, text in stalls(world)]
     assert told == [
-        "0.20 s; no action is needed unless this is frequent",
+        "0.20 s (event loop stall); if this is frequent, check the host's CPU load",
         (
-            "2.50 s, and 2 more times for up to 0.50 s since the last such message; "
-            "check whether the host is overloaded or was suspended"
+            "2.50 s (event loop stall), and 2 more times for up to 0.50 s "
+            "since the last such message; check whether the host is overloaded or was suspended"
         ),
         (
-            "0.20 s, and 1 more time for up to 0.20 s since the last such message; "
-            "no action is needed unless this is frequent"
+            "0.20 s (event loop stall), and 1 more time for up to 0.20 s "
+            "since the last such message; if this is frequent, check the host's CPU load"
         ),
     ]
     assert world.status.counters["loop_stalls"] == 6

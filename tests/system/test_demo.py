@@ -159,7 +159,7 @@ def test_invalid_usage_gives_one_error(arguments: list[str], expected: str) -> N
     done = daemons.run("demo", *arguments)
     assert done.returncode == 1
     assert expected in done.stderr
-    assert done.stderr.count("\n") == 1
+    assert done.stderr.replace("\nusage: ", "").count("\n") == 1
     assert "Traceback" not in done.stderr
 
 

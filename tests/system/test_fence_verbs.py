@@ -152,7 +152,7 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
     before = verbs.ground.version()
     assert verbs.run(*argv) == 1
     assert told in verbs.err
-    assert verbs.err.count("\n") == 1
+    assert verbs.err.replace("\nusage: ", "").count("\n") == 1
     assert verbs.ground.version() == before
 
 

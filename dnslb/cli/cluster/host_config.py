@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from dnslb.cli.cluster.host_file import SECRETS
+from dnslb.config.errors import cannot_read
 from dnslb.config.load import load_config
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.file_io_timeouts import decode_text, read_file
@@ -109,7 +110,7 @@ def _read(path: Path) -> bytes:
     try:
         content = read_file(path, FILE_BYTES_MAX)
     except (OSError, ValueError) as error:
-        raise LocalError(f"{path} cannot be read: {getattr(error, 'strerror', error)}") from error
+        raise LocalError(cannot_read(path, getattr(error, "strerror", error))) from error
     if len(content) > FILE_BYTES_MAX:
         raise DnslbError(f"{path} is larger than {FILE_BYTES_MAX} bytes")
     return content

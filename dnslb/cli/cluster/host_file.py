@@ -12,6 +12,7 @@ from typing import Literal
 
 import msgspec
 
+from dnslb.config.errors import cannot_read
 from dnslb.config.value_parsing import is_world_readable
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.file_io_timeouts import read_file
@@ -64,7 +65,7 @@ def read(path: Path) -> HostFile:
     try:
         data = read_file(path, FILE_BYTES_MAX)
     except OSError as error:
-        raise LocalError(f"{path} cannot be read: {error.strerror}") from error
+        raise LocalError(cannot_read(path, error.strerror)) from error
     try:
         sealed = msgspec.json.decode(data, type=_ChecksummedContent)
     except (msgspec.MsgspecError, ValueError) as error:

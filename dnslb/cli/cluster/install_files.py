@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from dnslb.config.errors import cannot_read
 from dnslb.errors import LocalError
 from dnslb.net.file_io_timeouts import sync_directory
 
@@ -30,7 +31,7 @@ def read_installed(path: Path) -> bytes | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise LocalError(f"{path} cannot be read: {error.strerror}") from error
+        raise LocalError(cannot_read(path, error.strerror)) from error
 
 
 class NewFile(NamedTuple):

@@ -11,7 +11,7 @@ from typing import Self, TypeVar
 import msgspec
 
 from dnslb.cli.cluster.install_files import NewFile, replace_files
-from dnslb.config.errors import describe_found
+from dnslb.config.errors import cannot_read, describe_found
 from dnslb.config.flag_types import HOST, NAME, host_port
 from dnslb.election.raft.log import MEMBERS_MAX
 from dnslb.errors import DnslbError, LocalError
@@ -128,7 +128,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
                 "you ran dnslb cluster new, or use --dir"
             ) from error
         except OSError as error:
-            raise LocalError(f"{path} cannot be read: {error.strerror}") from error
+            raise LocalError(cannot_read(path, error.strerror)) from error
         except (msgspec.MsgspecError, ValueError) as error:
             raise DnslbError(f"{path} is corrupt: {error}") from error
 

@@ -249,9 +249,7 @@ class _MemberResponses(NamedTuple):
         """
         sentences = []
         if since_wall < (begins := min(kept_since, self.kept_since)) < math.inf:
-            sentences.append(
-                f"no data before {to_time(begins)}, the time of the oldest journal entry"
-            )
+            sentences.append(f"the journal has no data before {to_time(begins)}")
         if self.silent:
             members = ", ".join(f"{name} ({why})" for name, why in sorted(self.silent.items()))
             sentences.append(f"could not query {members}, so {what} may be missing")

@@ -375,10 +375,11 @@ def _describe_repair(change: ChangeView) -> str:
     added = [one.removesuffix(".") for one in change.after if one not in change.before]
     withdrawn = [one.removesuffix(".") for one in change.before if one not in change.after]
     is_done = change.applied_wall is not None
-    adds, withdraws = ("added", "withdrew") if is_done else ("is adding", "is withdrawing")
+    adds, withdraws = ("added", "withdrew") if is_done else ("adding", "withdrawing")
     verbs = ((adds, added), (withdraws, withdrawn))
-    steps = " and ".join(f"{verb} {join_limited(values)}" for verb, values in verbs if values)
-    return f"{change.key} was changed outside dnslb; dnslb {steps} to restore it"
+    steps = "; ".join(f"{verb} {join_limited(values)}" for verb, values in verbs if values)
+    text = f"{change.key} was changed outside dnslb; {'restored' if is_done else 'restoring'} it"
+    return f"{text} ({steps})" if steps else text
 
 
 def _describe_resumed(status: Status) -> Iterable[str]:

@@ -10,6 +10,7 @@ import math
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
+from dnslb.config.value_parsing import format_duration
 from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_stopped
 from dnslb.decide import explanations
 from dnslb.decide.balancer import find_override
@@ -165,30 +166,21 @@ def _cache_expiries(
     yield from (change.ended_wall + change.ttl_before for change in had)
 
 
-def why_too_late(
-    status: Status, answer: RespondToCommand, done_wall: float, *, is_over: bool
-) -> str:
+def why_too_late(status: Status, answer: RespondToCommand, left_s: float, *, is_over: bool) -> str:
     """Return the error message for a ``--wait`` that cannot succeed, because resolvers will cache
     the address for too long.
 
-    ``is_over`` means that the drain expires before the cached responses do; otherwise the timeout
-    does.
+    The cached responses expire in ``left_s``. ``is_over`` means that the drain expires before then;
+    otherwise the timeout does.
     """
-    unseen = next(_verification_gaps(status, answer), None)
-    gone = "no name server returns the address any more"
-    if unseen is not None:
-        gone = f"{unseen}; the address was removed from the zone"
-    until = explanations.format_time(done_wall)
     user = "the proxy may use" if _all_proxied(status, answer) else "resolvers may cache"
-    late = f"{gone}, but {user} it until {until}"
-    if is_over:
-        return (
-            f"{late}. The drain expires before then, so the address may return to DNS; "
-            f"{_LONGER_DRAIN_ADVICE}"
-        )
-    return (
-        f"{late}. That is later than --timeout allows; wait until then, or use a longer --timeout"
+    limit = f"the drain lasts; {_LONGER_DRAIN_ADVICE}" if is_over else "--timeout allows"
+    text = (
+        f"it is not yet safe to stop, because {user} the address for another "
+        f"{format_duration(math.ceil(left_s))}, longer than {limit}"
     )
+    unseen = next(_verification_gaps(status, answer), None)
+    return text if unseen is None else f"{text}. Also, {unseen}"
 
 
 def describe_propagation(

@@ -160,7 +160,8 @@ class DaemonOperations:
             if why is None and done_wall is not None:
                 is_over = done_wall > (command.expires_wall or math.inf)
                 if is_over or done_mono > deadline:
-                    why = waiting.why_too_late(status, answer, done_wall, is_over=is_over)
+                    left_s = max(done_mono - self._clock.now().mono, 0.0)
+                    why = waiting.why_too_late(status, answer, left_s, is_over=is_over)
             if why is None:
                 with trio.move_on_at(done_mono):
                     await self._status.wait_changed(revision)

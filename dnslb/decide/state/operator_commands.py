@@ -524,8 +524,10 @@ def _pause(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
     if (earlier := live.operator.pauses.get(scope)) is not None:
         sentence = (
             f'DNS updates{where} were already paused by {earlier.by} (reason "{earlier.reason}"); '
-            f"this pause replaces that one and lasts{_expiry_suffix(command) or ' until resumed'}"
+            "replaced that pause"
         )
+        if earlier.expires_wall != command.expires_wall:
+            sentence += f" with one that lasts{_expiry_suffix(command) or ' until resumed'}"
     return AcceptedCommand((SetPause(pause),), sentence)
 
 
@@ -602,7 +604,7 @@ def _explain_not_an_id(subject: str, command: Command, live: CommandContext) -> 
                 f"{subject} is not a change id; for the held change of {held.lb}, run "
                 f"dnslbctl {command.kind} {held.id}"
             )
-    return f"{subject} matches no held change or pending failback; see dnslbctl changes"
+    return f"no held change or pending failback matches {subject!r}; see dnslbctl changes"
 
 
 def _held_failbacks(subject: str, live: CommandContext) -> list[HeldChange]:

@@ -115,9 +115,9 @@ def force_form(key: Key, row: EndpointRow) -> ForceForm:
 class PauseForm(Form):
     def evaluate(self, values: Mapping[str, str], picture: ViewModel) -> FormEvaluation:
         scope, reason, length = values["scope"], values["reason"], parse_duration(values["for"])
-        where = sanitize(scope) or "everything"
+        stops = f"DNS updates stop for {sanitize(scope)}" if scope else "all DNS updates stop"
         so = [
-            text_line(f"DNS updates stop for {where}; health checks continue"),
+            text_line(f"{stops}; health checks continue"),
             warning_line("no failover while paused: failed endpoints STAY in DNS"),
         ]
         if waiting := [c for c in picture.changes if c["state"] in ("pending", "applying")]:
