@@ -53,7 +53,7 @@ class AlertLog:
     """Writes the alerts of each status to the log.
 
     ``mono`` reads the monotonic clock. ``why_unchecked`` takes the kind and subject of an ended
-    alert, and returns why the cluster cannot evaluate it any more, or "" if it can.
+    alert, and returns a clause for its log line if the cluster cannot evaluate it, or else "".
     """
 
     def __init__(
@@ -141,7 +141,6 @@ class AlertLog:
     ) -> str | None:
         """Explain why this instance cannot tell whether an ended alert is still true, or None."""
         why = self._why_unchecked(alert.kind, alert.subject)
-        why = why and f"cannot be checked because {why}"
         if not why and self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
             why = "the next leader raises it again if it still applies"
         if not why:

@@ -211,10 +211,7 @@ def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None
     for _ in range(4):
         assert brief(bench.show(zone, after_s=5)) == ["error alert firing: it failed"]
         (closed,) = brief(bench.show())
-        assert closed == (
-            "info alert closed: zone error (example.org); "
-            "cannot be checked because the leader changed"
-        )
+        assert closed == ("info alert closed: zone error (example.org); the leader changed")
     bench.show(alert("critical", "raft-no-leader"))
     assert bench.show()[0]["msg"].startswith("alert resolved: ")
 

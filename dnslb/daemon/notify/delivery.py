@@ -207,8 +207,8 @@ def _to_text(message: Notification) -> str:
     if message.state == "resolved":
         # No duration is given, because this is sent at least a minute after the alerts ended.
         label, others = message.headline
-        more = f" and {plural(others, 'other alert')}" if others else ""
-        return f"resolved: {label}{more}, which began at {format_time(message.incident.since_wall)}"
+        label += f" and {plural(others, 'other alert')}" if others else ""
+        return f"resolved: {label}, which began at {format_time(message.incident.since_wall)}"
     lines = []
     for row in message.rows[:PROBLEMS_MAX]:
         lines += [f"{row.severity}: {row.sentence}", f"  next: {row.next}"]

@@ -631,10 +631,11 @@ class ClusterStatus:
         member = self._node.member
         is_peer = subject != self._me.id and member.configuration.find(subject) is not None
         if is_peer and kind in self._peer_kinds and subject not in self._node.transport.peers:
-            return f"{subject} is not connected to this member"
+            return f"cannot be checked while {subject} is disconnected"
         at, keys = self._left_by_leader
         if (kind, subject) in keys and self._clock.now().mono - at < _LEADER_CHANGE_S:
-            return "the leader has changed" if member.leader else "there is no leader"
+            leader = "new" if member.leader else "next"
+            return f"the {leader} leader raises it again if it still applies"
         return ""
 
     def _keep_unresolved_member_alerts(self, rows: _AlertsByKey, now: float) -> None:

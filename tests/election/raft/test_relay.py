@@ -207,7 +207,7 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         await made.shut(b)
         await trio.sleep(1.5)
         assert ("config-differs", "b") not in a.rows
-        assert why_unchecked("config-differs", "b") == "b is not connected to this member"
+        assert why_unchecked("config-differs", "b") == "cannot be checked while b is disconnected"
 
 
 async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
