@@ -19,7 +19,7 @@ def run(argv: Sequence[str]) -> int:
     """Run ``dnslb notify test``, and return 0. Raises `DnslbError` if a delivery fails."""
     verb, *arguments = argv or [""]
     if verb != "test":
-        raise DnslbError(f"expected notify test, {describe_found(verb)}; usage: {USAGE}")
+        raise DnslbError(f"expected notify test, {describe_found(verb)}\nusage: {USAGE}")
     config = load_required_config(arguments, os.environ)
     notify = config.notify
     if notify is None:

@@ -219,7 +219,7 @@ def addresses_in_dns(status: messages.Status, *, is_stale: bool = False) -> str:
     elif _in_dns_or_zone(status) != "in DNS":
         text += " (not confirmed by the name servers)"
     if unread:
-        text += f", not counting {count(unread, 'name')} whose records have not been read"
+        text += f"; records not read for {count(unread, 'name')}"
     return text
 
 

@@ -35,6 +35,16 @@ def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon)
     drive(daemon.path, hand)
 
 
+def test_names_are_not_all_healthy_while_a_change_is_held(daemon: Daemon) -> None:
+    www = lb("www.example.org", *of("192.0.2", 3))
+    daemon.shown.show(picture(www, changes=(change(state="held"),)))
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("names       1 total, 1 with an unapproved DNS change")
+
+    drive(daemon.path, hand)
+
+
 def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
     flaps = ep("http://192.0.2.13:80", flaps=3)
     daemon.shown.show(picture(lb("www.example.org", *of("192.0.2", 3), flaps)))

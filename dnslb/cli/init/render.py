@@ -27,8 +27,8 @@ COLUMNS = 100
 USUAL_TTL = Policy().ttl
 _WHY_PORT = {
     "given": "",
-    "mail": "An MX record points to this name",
-    "open": "No website was found; change the port if clients use another one",
+    "mail": "The port was chosen because an MX record points to this name",
+    "open": "The port is a guess; change it if clients use another one",
 }
 
 

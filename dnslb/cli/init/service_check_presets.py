@@ -74,7 +74,7 @@ class ServiceCheck:
         every = f" every {QUIET_INTERVAL_S} s" if self.why_slow else ""
         unknown = ", because its protocol was not detected" if self.is_generic else ""
         checking = f"checking port {port}{every} {self.method}{unknown}"
-        return ". ".join(filter(None, (checking, why_port, self.coverage)))
+        return ". ".join(filter(None, (checking, self.coverage, why_port)))
 
 
 CONNECT = ServiceCheck(
