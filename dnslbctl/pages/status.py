@@ -93,7 +93,7 @@ def status_page(
         rows.append(
             (
                 "time to withdraw",
-                f"{summary} (from the first failed check, including pauses and retries)",
+                f"{summary} (including pauses and retries)",
             )
         )
     if cached := still_cached(changes, from_time(at)):
