@@ -24,8 +24,18 @@ An endpoint failure is not an outage, and the advice of "released" is to release
 
 
 def root_cause_alerts(status: messages.Status) -> list[messages.Attention]:
-    """Return the root-cause alerts, omitting those that are only an effect of another."""
-    return [row for row in status["attention"] if not row.get("part_of")]
+    """Return the root-cause alerts, omitting those that are only an effect of another.
+
+    A notice does not hide a warning or a critical alert, because the headline counts those.
+    """
+    roots = [row for row in status["attention"] if not row.get("part_of")]
+    notices = {row["subject"] for row in roots if row["severity"] == "info"}
+    notices -= {row["subject"] for row in roots if row["severity"] != "info"}
+    return [
+        row
+        for row in status["attention"]
+        if not (cause := row.get("part_of")) or (cause in notices and row["severity"] != "info")
+    ]
 
 
 def rejected_change_ids(status: messages.Status) -> frozenset[str]:

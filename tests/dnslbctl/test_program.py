@@ -274,7 +274,7 @@ def test_raft_command_on_a_singleton_prints_the_daemon_error(daemon: Daemon) -> 
         ("raft nonsense", 2, "Unknown command 'nonsense'"),
         ("raft recover", 2, "on its host: dnslb raft recover --config FILE"),
         ("raft --leader multi:///127.0.0.1:1 leader", 3, "kubectl exec"),
-        ("--address 127.0.0.1:1 status", 3, "ssh -L"),
+        ("--address 127.0.0.1:1 status", 3, "is that member running?"),
         ("--socket /nonexistent/s status", 3, "socket /nonexistent/s does not exist"),
         ("completion tcsh", 2, "unsupported shell 'tcsh'; expected one of bash, zsh, fish"),
     ],
