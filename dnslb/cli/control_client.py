@@ -61,7 +61,9 @@ async def call_control_api(socket: Path, path: str, body: object = None) -> Cont
             f"dnslb at {socket} did not respond within {REQUEST_TIMEOUT_S:g} s"
         ) from error
     except (OSError, trio.BrokenResourceError) as error:
-        raise LocalError(f"the connection to dnslb at {socket} failed: {error}") from error
+        cause = error if isinstance(error, OSError) else error.__cause__
+        why = (cause.strerror if isinstance(cause, OSError) else None) or str(error)
+        raise LocalError(f"the connection to dnslb at {socket} failed ({why.lower()})") from error
     return _parse_response(bytes(answer), socket)
 
 

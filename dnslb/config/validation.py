@@ -458,15 +458,18 @@ def _check_exec_quorum(
 
 def _check_pitfalls(loadbalancers: Sequence[LoadBalancer], findings: ProblemCollector) -> None:
     """Warn about each pitfall, but list only the first few names with a loopback address."""
+    pitfalls = [one for _, one in find_pitfalls(loadbalancers)]
+    more = sum(one.kind == "loopback-published" for one in pitfalls) - _LOOPBACK_WARNINGS_MAX
     loopback_count = 0
-    for _, one in find_pitfalls(loadbalancers):
+    for one in pitfalls:
         is_loopback_published = one.kind == "loopback-published"
         loopback_count += is_loopback_published
-        if not is_loopback_published or loopback_count <= _LOOPBACK_WARNINGS_MAX:
+        if not is_loopback_published or more < 2 or loopback_count <= _LOOPBACK_WARNINGS_MAX:
             findings.warn("", f"{one.sentence}; {one.mend}")
-    if (more := loopback_count - _LOOPBACK_WARNINGS_MAX) > 0:
-        names = "1 more name is" if more == 1 else f"{more} more names are"
-        findings.warn("", f"{names} configured to publish an address that clients cannot reach")
+    if more > 1:
+        findings.warn(
+            "", f"{more} more names are configured to publish an address that clients cannot reach"
+        )
 
 
 def find_pitfalls(loadbalancers: Sequence[LoadBalancer]) -> Iterator[tuple[str, ConfigWarning]]:

@@ -499,5 +499,5 @@ def _pluralize(number: int, noun: str, plural: str = "s") -> str:
 
 
 def _abbreviate_list(names: Sequence[str]) -> str:
-    more = f" and {len(names) - SHOWN_MAX} more" if len(names) > SHOWN_MAX else ""
-    return f"{', '.join(names[:SHOWN_MAX])}{more}"
+    more = len(names) - SHOWN_MAX
+    return f"{', '.join(names[:SHOWN_MAX])} and {more} more" if more > 1 else ", ".join(names)

@@ -73,13 +73,16 @@ def why_message(
 
 
 def _blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
-    """Return each reason why the name cannot fail over, with its fix."""
+    """Return each reason why the name cannot fail over, with its fix.
+
+    While the whole zone fails, its error comes first. The other reasons date from the last
+    successful read, and may be gone by now.
+    """
     keys = (RRsetKey(view.name, rtype) for rtype in MANAGED_RTYPES)
-    blockers = map(zone.blockers.get, keys)
-    reasons = list(dict.fromkeys(str(blocker) for blocker in blockers if blocker))
-    if zone.error and not zone.refused:
-        reasons.append(zone.error)
-    return reasons
+    blockers = dict.fromkeys(filter(None, map(zone.blockers.get, keys)))
+    if not zone.error or zone.refused:
+        return [str(one) for one in blockers]
+    return [zone.error, *(f"earlier, {one}" for one in blockers if one.cause not in zone.error)]
 
 
 def why_message_at(

@@ -511,9 +511,7 @@ class Controller:
                 self._discovered.on_lease_lost()
                 self._zones.news.update(self._zones.by_name)
                 self._publish_monitor_list()
-                # The lease may have been released on purpose, as in a clean shutdown.
-                text = "this instance no longer holds the lease and has stopped writing to DNS"
-                self._log.log("lease", text, now)
+                self._log.log("lease", explanations.describe_lease_end(held, self._settings), now)
             return
         if held is not None and held.token == lease.token:
             return
@@ -521,11 +519,9 @@ class Controller:
         self._zones.invalidate(self._zones.by_name, lease.clean_start, now.mono)
         self._store.on_lease_acquired(now)
         self._on_state_replaced(now)
-        self._log.log(
-            "lease",
-            f"{lease.holder} acquired the lease and may write to DNS (term {lease.term})",
-            now,
-        )
+        has_pauses = bool(self._store.operator.pauses)
+        text = explanations.describe_lease_start(lease, self._settings, has_pauses=has_pauses)
+        self._log.log("lease", text, now)
 
     def _stop_writing_if_fenced(self, failure: Failure, now: Now) -> None:
         """Stop writing if the failure shows that another writer holds a zone's ownership marker.

@@ -11,7 +11,9 @@ from datetime import UTC, datetime
 from sys import intern
 
 from dnslb.decide.votes import VoteDetails
+from dnslb.model.decision_settings import Settings
 from dnslb.model.health import Verdict
+from dnslb.model.lease import Lease
 from dnslb.model.monitor import DEFAULT_PATH, HTTP_PROTOCOLS
 from dnslb.model.operator_commands import Cordon, Override, Pause
 from dnslb.model.records import ServerLag, serial_distance
@@ -271,19 +273,34 @@ def describe_external_edit(
     return f" (it {verb} {join_limited(more, _ADDRESSES_SHOWN)}{missing})"
 
 
-def describe_lag(lag: ServerLag) -> str:
-    """Describe a lagging name server: its response, the records it lacks, and since when."""
-    names = join_limited(lag.names, len(lag.names))
-    if lag.count > len(lag.names):
-        names += f" and {lag.count - len(lag.names)} more"
-    since = f"since {format_time(lag.since_wall)}"
+def describe_lease_start(lease: Lease, settings: Settings, *, has_pauses: bool) -> str:
+    """Describe what acquiring ``lease`` means; a single instance has no lease to speak of."""
+    why_not = "dry run" if settings.dry_run else "" if settings.providers else "no provider"
+    if not lease.is_singleton:
+        writes = "but does not write" if why_not else "and may write"
+        return f"{lease.holder} acquired the lease {writes} to DNS (term {lease.term})"
+    if why_not:
+        return f"running as a single instance; DNS is not updated ({why_not})"
+    return "DNS updates enabled, except where paused" if has_pauses else "DNS updates enabled"
+
+
+def describe_lease_end(lease: Lease, settings: Settings) -> str:
+    """Describe the end of ``lease``, which may be on purpose, as in a clean shutdown."""
+    writes = bool(settings.providers) and not settings.dry_run
+    if lease.is_singleton:
+        return "DNS updates stopped" if writes else "this instance is no longer active"
+    stopped = " and has stopped writing to DNS" if writes else ""
+    return f"this instance no longer holds the lease{stopped}"
+
+
+def describe_lag(zone: str, lag: ServerLag) -> str:
+    """Describe a lagging name server of ``zone``: its response, and since when it lags."""
+    server, since = f"name server {lag.server}", format_time(lag.since_wall)
     if lag.rcode not in ("", _RCODE_TRUNCATED, _RCODE_KEY_REFUSED):
-        return f"{lag.server} {lag.sentence}, so it has not answered queries for {names} {since}"
+        what = lag.names[0] if lag.count == 1 else f"{lag.count} records in {zone}"
+        return f"{server} {lag.sentence}, so it has not answered queries for {what} since {since}"
     if lag.silent:
-        return (
-            f"{lag.server} {lag.sentence}, so dnslb has been unable to verify {names} on that "
-            f"server {since}"
-        )
+        return f"{server} {lag.sentence}, so changes to {zone} cannot be verified there"
     why = (
         ", as the primary does without the TSIG key, so it may be serving a different view"
         if lag.other_view
@@ -294,9 +311,12 @@ def describe_lag(lag: ServerLag) -> str:
         if answers == newest:
             why = f", although it has the same serial ({newest}) as {at}"
         else:
-            why = f" and has serial {answers}, while {at} has {newest}"
-    others = f"; the affected records are {names}" if lag.count > 1 else ""
-    return f"{lag.server} has been out of date {since}: it {lag.sentence}{why}{others}"
+            why = f" (serial {answers}; {at} has {newest})"
+    count = f"{lag.count} " if lag.count > 1 else ""
+    return (
+        f"{server} has served {count}outdated records for {zone} since {since}. "
+        f"It {lag.sentence}{why}"
+    )
 
 
 def lag_next_step(lag: ServerLag, provider: str) -> str:
@@ -341,8 +361,8 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
                 "server reads the file that dnslb writes"
             )
         return (
-            "check which zone file and which view that server uses; to skip it, list only the "
-            "other servers in verify-servers"
+            "if you edited the file, increase its serial and reload the zone; otherwise check "
+            "which file and view the server uses"
         )
     if lag.serials is not None and behind == 0:
         if provider == "bind":  # BIND increments the serial itself.
@@ -363,20 +383,9 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
 
 
 def missing_zone_next_step(name: str, provider: str | None) -> str:
-    """Return the next step for a configured name whose zone does not exist at the provider."""
-    step = provide_zone_step(name, provider)
-    if provider == "file":
-        return step
-    return f"{step}; if the name is not needed, remove it from the configuration"
-
-
-def provide_zone_step(name: str, provider: str | None) -> str:
-    """Return how to make the zone of ``name`` available at the provider."""
+    """Return the next step for a name whose zone does not exist at the provider."""
     if provider == "bind":
-        return (
-            "check that bind-server is the zone's primary, that the zone exists there, and "
-            "that the TSIG key selects the right view"
-        )
+        return "check that bind-server is the primary server for the zone"
     if provider == "cloudflare":
         return (
             "give the API token access to the zone. If cloudflare-zones is set, add the zone to it"
@@ -399,8 +408,10 @@ def provide_zone_step(name: str, provider: str | None) -> str:
 def join_limited(values: Sequence[str], most: int = 6) -> str:
     """Join up to ``most`` values with commas, and summarize the rest as "and N more".
 
-    A CNAME target loses its trailing dot, which would read as the end of a sentence.
+    A single remaining value is listed too, since that is as short as "and 1 more". A CNAME target
+    loses its trailing dot, which would read as the end of a sentence.
     """
+    most += len(values) == most + 1
     shown = ", ".join([value.removesuffix(".") for value in values[:most]])
     if len(values) <= most:
         return shown if values else "nothing"

@@ -116,14 +116,13 @@ def held_for_wildcard(
     key, ttl = different[0].key, different[0].ttl
     name, wanted = plain_name(key.name), [value for d in different for value in d.wanted]
     branch = wildcard.branch(name)
-    others = "it or its subdomains" if branch == name else f"{branch} or any name below that"
+    others = "its subdomains" if branch == name else f"{branch} and all names below it"
     sentence = (
-        f"{key.name} currently matches the wildcard {wildcard.owner} "
-        f"({', '.join(wildcard.rtypes)}); once it has its own record "
-        f"({explanations.join_limited(wanted)}), the wildcard no longer applies to {others}"
+        f"{key.name} is currently answered by the wildcard {wildcard.owner}; its own record "
+        f"({explanations.join_limited(wanted)}) would override the wildcard, also for {others}"
     )
     if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
-        sentence += f", so the name loses its {', '.join(lost)} records"
+        sentence += f". The name would lose its {', '.join(lost)} records"
     shown = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in wanted)]
     id_ = held_change_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)
     return _build_held_change("wildcard", id_, zone, key, (), wanted, ttl, (), sentence)

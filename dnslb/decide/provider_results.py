@@ -92,9 +92,8 @@ class ProviderResults:
                 if len(zones) == 1
                 else f"zones {explanations.join_limited(zones)}"
             )
-            self._log.log(
-                "fence", f"{what}: claimed the ownership marker (epoch {epoch}, term {term})", now
-            )
+            token = f"epoch {epoch}" if lease.is_singleton else f"epoch {epoch}, term {term}"
+            self._log.log("fence", f"{what}: claimed the ownership marker ({token})", now)
 
     def on_marker_read(self, event: MarkerRead, now: Now) -> None:
         self._zones.news.add(event.zone)

@@ -18,7 +18,6 @@ from dnslb.model.records import (
     ConfirmedRRset,
     ExpectedRRset,
     RRsetKey,
-    ServerLag,
     VerificationReport,
 )
 
@@ -240,7 +239,7 @@ class PropagationTracker:
             del expected[seen.expected.key]
             if seen.expected.plan_id is not None:
                 self._log_published(zone.name, seen, now)
-        self._log_overdue(zone, sighting.lagging, now)
+        self._log_overdue(zone, sighting, now)
         zone.lagging, zone.unasked = sighting.lagging, sighting.unasked
         zone.not_serving = sighting.not_serving
         zone.unverified, zone.answered = sighting.unverified, sighting.answered
@@ -256,22 +255,21 @@ class PropagationTracker:
         )
         self._journal.log("published", text, now, plan=seen.expected.plan_id)
 
-    def _log_overdue(self, zone: ZoneState, lagging: tuple[ServerLag, ...], now: Now) -> None:
+    def _log_overdue(self, zone: ZoneState, report: VerificationReport, now: Now) -> None:
         """Log when a name server's lag exceeds the verification timeout, and when it has caught up.
 
         Each is logged once. The server counts as caught up only when it lacks no change at all,
         even a recent one.
         """
-        behind = {lag.server for lag in lagging}
-        overdue = {lag.server: lag for lag in lagging if lag.overdue}
+        behind = {lag.server for lag in report.lagging}
+        overdue = {lag.server: lag for lag in report.lagging if lag.overdue}
         before, zone.told_overdue = zone.told_overdue, (zone.told_overdue & behind) | overdue.keys()
         for server, lag in overdue.items():
             if server not in before:
-                text = f"zone {zone.name}: {explanations.describe_lag(lag)}"
+                text = explanations.describe_lag(zone.name, lag)
                 self._journal.log("not-published", text, now, server=server)
         for server in sorted(before - behind):
-            text = (
-                f"zone {zone.name}: name server {server} is no longer reported as out of date "
-                "(it has caught up, or dnslb no longer queries it)"
-            )
+            text = f"name server {server} has caught up with the changes to {zone.name}"
+            if report.queried is not None and server not in report.queried:
+                text = f"name server {server} is no longer queried for {zone.name}"
             self._journal.log("caught-up", text, now, server=server)

@@ -95,6 +95,11 @@ class Lease:
     def term(self) -> int:
         return self.token.term
 
+    @property
+    def is_singleton(self) -> bool:
+        """Whether a single instance holds the lease, without an election."""
+        return self.runs is not None
+
     def is_valid_at(self, at_boot: float) -> bool:
         """Return whether the lease is still valid at ``at_boot``, so that a write may start."""
         return at_boot < self.good_until_boot

@@ -439,6 +439,11 @@ class VerificationReport:
     """
     not_serving: tuple[str, ...] = ()
     """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
+    queried: tuple[str, ...] | None = field(default=None, compare=False)
+    """The name servers that are being queried; None if unknown, as in a replay.
+
+    It only words a log entry, so it is not journaled, and a change in it alone is not reported.
+    """
 
 
 ANSWERED_MAX = 100

@@ -192,7 +192,8 @@ class HttpApi:
     - ``diagnose``: interprets the body of an error response.
     - ``budget``: paces the requests. With a budget, a throttled request is repeated briefly.
     - ``advice``: troubleshooting advice to add to the error message, by HTTP status.
-    - ``url_advice``: what to check if nothing accepts the connection, or a response is not JSON.
+    - ``url_advice``: what to check if a response is not JSON.
+    - ``connect_advice``: what to check if nothing accepts the connection.
     - ``hang_up_advice``: the likely cause if the server closes the connection without a response.
     """
 
@@ -208,6 +209,7 @@ class HttpApi:
         budget: CallBudget | None = None,
         advice: Mapping[int, str] = {},
         url_advice: str = "",
+        connect_advice: str = "",
         hang_up_advice: str = "",
         dump: Dump | None = None,
         tls: TlsFiles | None = None,
@@ -224,6 +226,7 @@ class HttpApi:
         self._budget = budget
         self._advice = advice
         self._url_advice = f"; {url_advice}" if url_advice else ""
+        self._connect_advice = f"; {connect_advice}" if connect_advice else ""
         self._hang_up_advice = hang_up_advice
         self._dump = dump
         self._tls = tls or TlsFiles()
@@ -331,14 +334,16 @@ class HttpApi:
                     f"{self._description} sent no complete response while {what} ({error}); the "
                     "outcome is unknown, so the zone will be read again"
                 ) from error
+            if is_unreachable(error):
+                raise ProviderTemporary(
+                    f"{self._description} cannot be reached ({error}){self._connect_advice}"
+                ) from error
             why = str(error)
             hung_up = (
                 error.sent and error.partial is None and not isinstance(error, ResponseTimeout)
             )
             if hung_up and self._hang_up_advice:
                 why += f"; {self._hang_up_advice}"
-            elif not (error.sent or error.by_proxy or tls_cause(error)):
-                why += self._url_advice
             raise ProviderTemporary(
                 f"request to {self._description} failed while {what}: {why}"
             ) from error
@@ -383,8 +388,9 @@ class HttpApi:
         words = Scrubber(used.hidden)(found.detail or answer.body.decode(errors="replace"))
         if not found.detail and words.lstrip()[:14].lower().startswith(("<!doctype html", "<html")):
             said += " (the response is an HTML page, not an API response)"
-        elif shown := " ".join(escape_unprintable(words[: 4 * length_max]).split())[:length_max]:
-            said += f" ({shown})"
+        elif not (found.advice and _repeats_status(words, answer.status)):
+            shown = " ".join(escape_unprintable(words[: 4 * length_max]).split())[:length_max]
+            said += f" ({shown})" if shown else ""
         if found.advice:
             said += f"; {found.advice}"
         if found.kind == "throttled":
@@ -396,6 +402,17 @@ class HttpApi:
         if writes:
             return OutcomeUnknown(f"{said}; the outcome is unknown")
         return ProviderTemporary(f"{said}; will retry", _retry_after_s(answer))
+
+
+def is_unreachable(failure: HttpFailure) -> bool:
+    """Return whether no connection was made, for a reason other than TLS or the proxy."""
+    return not (failure.sent or failure.by_proxy or tls_cause(failure))
+
+
+def _repeats_status(body: str, status: int) -> bool:
+    """Return whether a response body has only the status's standard phrase, plain or in JSON."""
+    phrase = httpx.codes.get_reason_phrase(status)
+    return body.strip() in (phrase, f'{{"error": "{phrase}"}}', f'{{"error":"{phrase}"}}')
 
 
 def _retry_after_s(answer: ClientResponse) -> float | None:

@@ -28,6 +28,6 @@ class RepeatFilter:
 
 
 def join_truncated(names: Sequence[str]) -> str:
-    """Join the first few names with commas, followed by "and N more" if any are left out."""
+    """Join the first few names with commas, followed by "and N more" if several are left."""
     more = len(names) - NAMED_MAX
-    return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+    return f"{', '.join(names[:NAMED_MAX])} and {more} more" if more > 1 else ", ".join(names)

@@ -58,9 +58,9 @@ class Records:
             return f"returns a CNAME to {self.alias}"
         if not self.values:
             return "returns no records"
-        shown = ", ".join(sorted(self.values)[:_SHOWN_MAX])
-        more = len(self.values) - _SHOWN_MAX
-        return f"returns {shown}{f' and {more} more' if more > 0 else ''} (TTL {self.ttl})"
+        values, more = sorted(self.values), len(self.values) - _SHOWN_MAX
+        shown = ", ".join(values[:_SHOWN_MAX] if more > 1 else values)
+        return f"returns {shown}{f' and {more} more' if more > 1 else ''} (TTL {self.ttl})"
 
 
 @dataclass(frozen=True, slots=True)

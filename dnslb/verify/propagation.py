@@ -711,6 +711,7 @@ class ZoneWatch:
                 [one for one, lag in lags.items() if lag], servers
             ),
             silent=bool(lags) and all(lag is not None and lag.silent for lag in lags.values()),
+            queried=tuple(str(one.server) for one in servers),
         )
         self._report_state(state, tuple(seen))
         if not self._expected:

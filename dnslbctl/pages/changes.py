@@ -178,7 +178,7 @@ def _zone_propagation(zone: messages.Zone, at: str) -> list[str]:
 def _describe_lagging_server(lag: messages.LaggingServer, at: str) -> str:
     names = ", ".join(lag["names"])
     if (more := lag["count"] - len(lag["names"])) > 0:
-        names += f" and {more:,} more"
+        names += f" and {count(more, 'other record')}"
     how = "unverified" if lag["silent"] else "out of date"
     age = since(lag["since"], at)
     verb = "has" if lag["count"] == 1 else "have"

@@ -44,7 +44,7 @@ async def test_reloading_is_called_untested_only_without_a_canary(
     tmp_path: Path, has_canary: bool
 ) -> None:
     found = await zone_file_findings(tmp_path, "www.example.org", has_canary=has_canary)
-    assert any("does not test zone reloading" in one for one in found) != has_canary
+    assert any("zone reloading was not tested" in one for one in found) != has_canary
 
 
 async def test_new_name_with_an_underscore_gets_a_warning(tmp_path: Path) -> None:

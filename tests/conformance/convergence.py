@@ -180,9 +180,9 @@ class ConvergenceSuite:
         assert {key.name for key in reading.rrsets} == {beside, parent}
         (row,) = [row for row in driven.world.status.attention if row.kind == "held-wildcard"]
         assert row.sentence == (
-            f"{served} currently matches the wildcard *.wild.{ZONE} (A, AAAA); once it has its own "
-            f"record ({A}), the wildcard no longer applies to b.wild.{ZONE} or any name below "
-            "that, so the name loses its AAAA records"
+            f"{served} is currently answered by the wildcard *.wild.{ZONE}; its own record ({A}) "
+            f"would override the wildcard, also for b.wild.{ZONE} and all names below it. The "
+            "name would lose its AAAA records"
         )
         assert driven.world.command("approve", row.subject).ok
         await driven.answer()

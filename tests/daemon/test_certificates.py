@@ -36,9 +36,9 @@ def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
     certificates.add_report(report("a", {4: 2 * DAY_S, 0: DAY_S, 1: DAY_S + 9}), agents)
     certificates.add_report(report("b", {0: DAY_S, 2: DAY_S, 3: DAY_S}), agents)
     certificates.add_report(report("stranger", {0: 5 * DAY_S}), agents)
-    urls = [f"https://192.0.2.{i}:443" for i in (1, 3, 4)]
+    urls = [f"https://192.0.2.{i}:443" for i in (1, 3, 4, 2)]
     both = {
-        "1970-01-02": f"the certificate of {', '.join(urls)} and 1 more expires on 1970-01-02",
+        "1970-01-02": f"the certificate of {', '.join(urls)} expires on 1970-01-02",
         "1970-01-03": "the certificate of https://192.0.2.5:443 expires on 1970-01-03",
     }
     assert board.sentences == both

@@ -229,8 +229,8 @@ def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
     (row,) = world.status.attention
     assert (row.severity, row.kind, row.subject) == ("warning", "not-published", f"{ZONE} at ns2")
     assert row.sentence == (
-        "zone example.org: ns2 has been out of date since 2023-11-14T22:13:20Z: it answers "
-        "192.0.2.9 for it"
+        "name server ns2 has served outdated records for example.org since 2023-11-14T22:13:20Z. "
+        "It answers 192.0.2.9 for it"
     )
     see(world, KEY)
     assert world.kinds() == []
@@ -248,13 +248,23 @@ def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
     assert [kind for kind, _ in world.log][-1] == "caught-up"
 
 
+def test_log_distinguishes_a_server_that_caught_up_from_one_no_longer_queried() -> None:
+    world = applied()
+    for queried in (("ns1", "ns2"), ("ns1",)):
+        world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
+        world.feed(PublicationChecked(VerificationReport(ZONE, queried=queried)))
+    assert [text for kind, text in world.log if kind == "caught-up"] == [
+        "name server ns2 has caught up with the changes to example.org",
+        "name server ns2 is no longer queried for example.org",
+    ]
+
+
 def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> None:
     world = applied()
     world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(silent=True),))))
     (row,) = world.status.attention
     assert row.sentence == (
-        "zone example.org: ns2 does not answer, so dnslb has been unable to verify "
-        "www.example.org A on that server since 2023-11-14T22:13:20Z"
+        "name server ns2 does not answer, so changes to example.org cannot be verified there"
     )
 
 

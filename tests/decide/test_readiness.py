@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
+from dnslb.control.why import why_message
 from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, WriteEnded
 from dnslb.model.rate_limit import CallLimits, RateLimit
@@ -265,6 +267,30 @@ def test_provider_specific_alias_is_reported_once_and_not_called_a_cname() -> No
     assert "CNAME" not in str(alert)
 
 
+def test_why_gives_the_current_zone_error_before_an_earlier_blocker() -> None:
+    world = started({NAMES[3]: INCLUDED})
+    zone = replace(world.status.zones["example.org"], error="the server is down")
+    status = replace(world.status, zones={"example.org": zone})
+    why = why_message(status, status.loadbalancers[NAMES[3]], world.now)
+    assert why["blockers"] == ["the server is down", f"earlier, {INCLUDED}"]
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, "DNS updates enabled"),
+        ({"providers": ()}, "running as a single instance; DNS is not updated (no provider)"),
+    ],
+)
+def test_single_instance_logs_whether_it_updates_dns(
+    options: dict[str, Any], expected: str
+) -> None:
+    world = World(replace(settings(balancer(NAMES[0], *pair(0))), **options))
+    world.start(lease=False)
+    world.feed(LeaseChanged(replace(world.lease(), runs=frozenset({"n1"}))))
+    assert [text for kind, text in world.log if kind == "lease"] == [expected]
+
+
 def test_refused_write_of_a_blocked_name_is_grouped_under_its_readiness_alert() -> None:
     world = started({NAMES[3]: INCLUDED})
     world.vote_all({pair(3)[0]: "down"})
@@ -272,4 +298,4 @@ def test_refused_write_of_a_blocked_name_is_grouped_under_its_readiness_alert() 
     rows = link_to_root_causes(world.status.attention, world.status.zones)
     (row,) = [row for row in rows if row.kind == "zone-error"]
     assert row.part_of == NAMES[3]
-    assert row.next.startswith("make the fix that the error describes")
+    assert row.next.startswith("fix the cause, then run dnslbctl sync")

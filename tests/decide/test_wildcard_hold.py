@@ -34,7 +34,7 @@ def test_one_approval_publishes_both_address_families() -> None:
     (row,) = world.status.attention
     assert (row.kind, world.records) == ("held-wildcard", {})
     assert row.sentence.endswith(
-        "the wildcard no longer applies to it or its subdomains, so the name loses its MX records"
+        "override the wildcard, also for its subdomains. The name would lose its MX records"
     )
     assert world.command("approve", row.subject).ok
     assert (world.dns(SHOP), world.dns(SHOP, "AAAA")) == ((A,), (V6,))

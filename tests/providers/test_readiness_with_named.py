@@ -127,7 +127,7 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     before = file.read_text()
     (untested,) = await check_provider(config, clock)
     assert (untested.level, file.read_text()) == ("info" if command else "warning", before)
-    expected = "does not test zone reloading" if command else "no file-reload-command is set"
+    expected = "zone reloading was not tested" if command else "no file-reload-command is set"
     assert expected in untested.sentence
 
     publication = make_provider_bundle(config, clock, beside=True)
@@ -162,7 +162,7 @@ async def test_check_provider_warns_of_a_name_that_a_wildcard_answers_for(
     findings = await check_provider(file_config(server, tmp_path), Clock())
     (finding,) = [finding for finding in findings if finding.subject == WWW]
     assert finding.level == "warning"
-    assert f"wildcard *.{ZONE} (A, MX)" in finding.sentence
+    assert f"answered by the wildcard *.{ZONE}. " in finding.sentence
 
 
 @pytest.mark.parametrize(

@@ -216,7 +216,7 @@ async def test_update_to_a_secondary_is_refused(named: StartNamed) -> None:
     async with provider_on(server) as provider:
         await wait_served(provider)
         for deed in (carry_out(provider, blind_plan()), fence_of(provider).take(ZONE, TOKEN)):
-            await assert_refused(server, deed, ProviderRefusal, "primary", "secondary")
+            await assert_refused(server, deed, ProviderRefusal, "not a secondary")
 
 
 async def test_update_through_a_forwarding_secondary_succeeds(named: StartNamed) -> None:

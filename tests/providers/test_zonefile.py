@@ -890,7 +890,8 @@ async def test_the_first_serial_of_a_file_is_remembered(file: Path, tmp_path: Pa
 
 async def test_reload_command_that_is_missing_is_a_notice(file: Path) -> None:
     (notice,) = await write(provider_of(file, "/nonexistent/rndc reload"))
-    assert "could not be started for example.org" in notice
+    assert notice.startswith("cannot run the reload command ")
+    assert notice.endswith("for example.org (no such file or directory)")
 
 
 async def test_reload_command_has_a_time_limit(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -120,7 +120,7 @@ async def test_server_that_reloads_by_itself_raises_no_alarm(
     site = Site(timeout_s=timeout_s)
     await site.run(delay_s)
     assert not site.is_blocked
-    assert "no name server returns dnslb's test record yet" in site.note
+    assert "waiting for the test record" in site.note
     site.load()
     await site.run(600)
     assert (site.is_blocked, site.note, site.writes) == (False, "", 1)

@@ -144,7 +144,7 @@ def test_a_daemon_that_sleeps_between_plan_and_write_changes_nothing(scene: Scen
     scene.ground.set_marker(RIVAL)
     version = scene.ground.version()
     scene.signal(signal.SIGCONT)
-    scene.stage.wait(lambda: "no longer holds the lease and has stopped" in scene.stage.log)
+    scene.stage.wait(lambda: "DNS updates stopped" in scene.stage.log)
     assert_stays(scene, version)
     assert scene.answer() == {"1", "2"}
     assert scene.kinds()
@@ -168,7 +168,7 @@ def test_an_update_that_arrives_after_another_took_over_changes_nothing(
     if stopped:
         time.sleep(0.2)
         scene.signal(signal.SIGCONT)
-    scene.stage.wait(lambda: "no longer holds the lease and has stopped" in scene.stage.log)
+    scene.stage.wait(lambda: "DNS updates stopped" in scene.stage.log)
     assert_stays(scene, version)
     assert scene.answer() == {"1", "2"}
     assert scene.ground.markers() == [RIVAL]

@@ -115,7 +115,7 @@ def test_wrong_credentials_and_unreachable_server_are_errors(
         assert "rejected the credentials" in error
         assert "falsch" not in error
         (error,) = check.errors("-autodns-url=http://127.0.0.1:9")
-        assert "request to AutoDNS failed" in error
+        assert "AutoDNS cannot be reached" in error
     else:
         (error,) = check.errors("-bind-server=127.0.0.1:9")
         assert "cannot be reached by TCP (connection refused)" in error

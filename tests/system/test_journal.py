@@ -44,7 +44,7 @@ def test_an_outage_before_a_crash_is_explained_after_it(stage) -> None:
     assert why["published"] == ["192.0.2.1"]
     assert [one["votes"]["t1"]["vote"] for one in why["endpoints"]] == ["up", "down"]
     events = stage.ctl("events", "--since", "1h").stdout
-    assert events.count("t1 acquired the lease") == 2
+    assert events.count("DNS updates enabled") == 2
     rows = json.loads(stage.ctl("--json", "availability", "www.example.org").stdout)
     assert [row["outages"] for row in rows] == [0, 0, 1]
     assert rows[2]["withdrawal_seconds"] < 60

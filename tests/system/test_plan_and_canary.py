@@ -60,7 +60,7 @@ def test_a_plan_takes_no_marker_and_writes_nothing(
     assert "  - 192.0.2.9\n" in done.stdout
     assert "  + 192.0.2.2\n" in done.stdout
     assert "held for approval" in done.stdout
-    foreign = f"critical: {ZONE}: belongs to owner id 'them'"
+    foreign = f"critical: {ZONE} belongs to owner id 'them'"
     assert (foreign in done.stdout) == (held == THEIRS)
     assert ground.version() == before
     assert ground.markers() == ([held] if held else [])

@@ -57,7 +57,7 @@ def test_instance_stops_writing_while_another_process_has_its_directory(
         assert "nothing was changed" in refused.stderr
         stage.endpoints[1].down()
         stage.wait(lambda: stage.json("status")["endpoints"]["living"] == 1)
-        assert "no longer holds the lease and has stopped" in stage.log
+        assert "DNS updates stopped" in stage.log
         assert stage.answer() == {"2", "3"}
         assert not (tmp_path / "state" / "state.json").exists()
     stage.wait_answer("3")

@@ -101,7 +101,7 @@ def test_a_server_that_is_down_delays_no_change_and_is_named_until_it_answers(
     row = stage.wait_row("not-published")
     assert row["severity"] == "warning"
     assert f"127.0.0.1:{server.port} does not respond (connection refused)" in row["sentence"]
-    assert "www.example.org A" in row["sentence"]
+    assert "changes to example.org cannot be verified" in row["sentence"]
     stage.wait(lambda: newest(stage)["state"] == "applied")
     states = [change["state"] for change in stage.json("changes?all=1")]
     assert states[:2] == ["applied", "applied"]

@@ -88,7 +88,7 @@ async def test_server_that_rejects_key_is_queried_unsigned(named: StartNamed) ->
     assert refused == QueryFailure("rejects the TSIG key (BADSIG)")
     assert isinstance(refused, QueryFailure)
     lag = ServerLag("ns1", True, str(refused), (WWW,), 1, 0.0, True, rcode=refused.rcode)
-    assert "has been unable to verify" in describe_lag(lag)
+    assert "cannot be verified there" in describe_lag("example.org", lag)
     assert "has the TSIG key" in lag_next_step(lag, "bind")
 
 

@@ -61,7 +61,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     def tell(finding: ProviderFinding) -> None:
         findings.append(finding)
         if not as_json:
-            print(f"{finding.level:9}{finding.subject}: {finding.sentence}", flush=True)
+            print(f"{finding.level:9}{finding}", flush=True)
 
     measured = None
     asked = provider_configs(config) if name is None else provider_configs_for(config, name)

@@ -39,6 +39,16 @@ class ProviderFinding(NamedTuple):
     subject: str
     sentence: str
 
+    def __str__(self) -> str:
+        return f"{self.subject}: {self.sentence}"
+
+
+class _PredicateFinding(ProviderFinding):
+    """A finding whose sentence continues its subject, such as "belongs to ..."."""
+
+    def __str__(self) -> str:
+        return f"{self.subject} {self.sentence}"
+
 
 ReportFinding = Callable[[ProviderFinding], None]
 
@@ -118,6 +128,11 @@ class ReadOnlyProviderCheck:
                 else "unfenced: the ownership marker is not used, so nothing stops a stalled "
                 "former leader from writing after another has taken over"
             )
+            if capabilities.marked and self._config.election == "singleton":
+                sentence = (
+                    "unfenced: the ownership marker is checked just before each write, not "
+                    "atomically with it; no action is needed for a single instance"
+                )
             self._report_finding(ProviderFinding("warning", provider, sentence))
 
     async def _check_zone(self, zone: str, names: list[str], *, has_canary: bool) -> None:
@@ -242,7 +257,7 @@ async def check_marker_owner(fence: Fence, zone: str, owner_id: str | None) -> P
         "dnslb will not update the zone. If this is the same installation, set owner-id = "
         f"{held.owner_id!r}; if the other one has stopped, run 'dnslb adopt {zone} --config FILE'"
     )
-    return ProviderFinding("error", zone, sentence)
+    return _PredicateFinding("error", zone, sentence)
 
 
 def _write_untested_finding(zone: str, *, is_marked: bool, has_canary: bool) -> ProviderFinding:
@@ -252,7 +267,7 @@ def _write_untested_finding(zone: str, *, is_marked: bool, has_canary: bool) -> 
         untested = "write permission is tested only for the canary name"
     if is_marked:
         later = "a running dnslb tests this zone when it writes the ownership marker"
-        return ProviderFinding("ok", zone, f"{untested}; {later}")
+        return ProviderFinding("info", zone, f"{untested}; {later}")
     sentence = (
         f"{untested}; ownership markers are not in use, so a missing permission would go "
         "unnoticed until the first DNS update"
@@ -269,9 +284,8 @@ def _existing_records_finding(reading: ZoneReading, name: str, is_cname: bool) -
         return ProviderFinding("error", name, sentence)
     if (wildcard := reading.wildcards.get(name)) is not None:
         sentence = (
-            f"currently matches the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}). "
-            "Its own record would hide the wildcard, so it cannot fail over until you approve "
-            "that record; review it with 'dnslb plan', then run 'dnslbctl approve'"
+            f"currently answered by the wildcard {wildcard.owner}. Creating its own record needs "
+            "approval; review it with 'dnslb plan'"
         )
         return ProviderFinding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES]

@@ -125,4 +125,5 @@ class SystemdService:
                 timeout=SYSTEMCTL_S_MAX,
             )
         except (OSError, subprocess.TimeoutExpired) as error:
-            raise LocalError(f"systemctl {verb} {self.unit}: {error}") from error
+            why = error.strerror if isinstance(error, OSError) else "timed out"
+            raise LocalError(f"systemctl {verb} {self.unit}: {why}") from error

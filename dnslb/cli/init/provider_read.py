@@ -11,7 +11,7 @@ from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.config.config import Config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
-from dnslb.decide.explanations import provide_zone_step
+from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.errors import DnslbError
 from dnslb.model.cname import CNAME
 from dnslb.model.names import ancestors
@@ -39,7 +39,7 @@ async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, Provi
         for name in names:
             zone = await publication.provider.find_zone(name)
             if zone is None:
-                step = provide_zone_step(name, config.provider)
+                step = missing_zone_next_step(name, config.provider)
                 raise DnslbError(f"{config.provider_text} has no zone for {name}: {step}")
             zones.setdefault(zone, []).append(name)
         found: dict[str, ProviderNameLookup] = {}

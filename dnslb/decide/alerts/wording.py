@@ -411,6 +411,8 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
         text = f"cannot update {text}"
     elif not where and trouble.error.startswith(f"{zone.name} "):
         text = f"zone {trouble.error}"
+    elif trouble is zone.read_trouble:
+        text = f"cannot read {text}"
     if zone.came_from:
         name, before = min(zone.came_from.items())
         text = (
@@ -429,8 +431,8 @@ def _retry_step(trouble: FailureStreak, *, shows_count: bool = False) -> str:
     count = f" (failed {trouble.failures} times)" if shows_count and trouble.failures > 1 else ""
     if trouble.is_refusal:
         return (
-            "make the fix that the error describes, then restart dnslb if you changed its "
-            f"settings, or else run dnslbctl sync; retrying alone does not help{count}"
+            "fix the cause, then run dnslbctl sync, or dnslbctl reload if you changed the "
+            f"configuration{count}"
         )
     if trouble.silent_server:
         return (
@@ -489,7 +491,7 @@ def propagation_alerts(zone: ZoneState, provider: str) -> list[StatusAlert]:
             "warning" if lag.is_fault else "info",
             "not-published",
             f"{zone.name} at {lag.server}",
-            f"zone {zone.name}: {explanations.describe_lag(lag)}",
+            explanations.describe_lag(zone.name, lag),
             explanations.lag_next_step(lag, provider),
         )
         for lag in zone.lagging

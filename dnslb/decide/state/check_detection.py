@@ -330,7 +330,8 @@ def _never_passed_problem(balancer: Balancer, details: VoteDetails) -> Detection
     if not failing:
         return None
     address, why = next(iter(failing.items()))
-    others = f" and {len(failing) - 1} more" if len(failing) > 1 else ""
+    more = len(failing) - 1
+    others = f" and {more} other address{'es' if more > 1 else ''}" if more else ""
     return DetectionProblem(
         f"{address}{others} never passed the health check of {lb.name} ({why}); dnslb treats "
         "such an address as unknown and leaves its record unchanged",

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+from dnslb.decide.explanations import plural
 from dnslb.model.current_time import Now
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import Change, Failure, RRsetKey
@@ -282,5 +283,5 @@ class RefusalQuarantine:
         unit = min(self._refused, key=lambda unit: (self._refused[unit].trouble.since_wall, unit))
         trouble = self._refused[unit].trouble
         more = len(self.names) - 1
-        others = f" and {more} more" if more else ""
+        others = f" and {plural(more, 'other name')}" if more else ""
         return replace(trouble, error=f"{unit.name}{others}: {trouble.error}")

@@ -392,9 +392,9 @@ def _refused_message(server: PrimaryServer, zone: str, grants: str, denied: Coll
         )
     if not denied:
         return (
-            f"the server {server} refused an update of {zone} signed with {server.key_description} "
-            f"(REFUSED); if the zone is frozen, run 'rndc thaw {zone}'; otherwise check that it is "
-            f"a primary, not a secondary, and that its update-policy includes '{grants}'"
+            f"the server {server} refused to update {zone} with {server.key_description} "
+            f"(REFUSED); if the zone is frozen, run 'rndc thaw {zone}'. Otherwise, check that it "
+            f"is not a secondary, and that its update-policy includes '{grants}'"
         )
     what = min(denied) if len(denied) == 1 else f"at least one of {len(denied)} names in {zone}"
     if what == marker_name(zone):

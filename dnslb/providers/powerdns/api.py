@@ -17,6 +17,7 @@ T = TypeVar("T")
 
 SERVER = "/api/v1/servers/localhost"
 URL_ADVICE = "check powerdns-url, and that pdns.conf has api=yes"
+CONNECT_ADVICE = "check that it is running at that address, with api=yes"
 ADVICE = {
     401: "check that powerdns-key matches api-key in pdns.conf",
     404: URL_ADVICE,

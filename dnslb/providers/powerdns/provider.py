@@ -20,6 +20,7 @@ from dnslb.providers.generic_provider import ServiceProvider
 from dnslb.providers.http_dump import Dump
 from dnslb.providers.powerdns.api import (
     ADVICE,
+    CONNECT_ADVICE,
     HANG_UP_ADVICE,
     URL_ADVICE,
     ApiRecordContent,
@@ -76,6 +77,7 @@ class PowerDnsService:
                 renew=lambda: self.key_file is not None and self.key_file.renew(),
                 advice=ADVICE,
                 url_advice=URL_ADVICE,
+                connect_advice=CONNECT_ADVICE,
                 hang_up_advice=HANG_UP_ADVICE,
                 dump=dump,
                 tls=tls,

@@ -271,7 +271,7 @@ class Route53Api:
     ) -> None:
         zone_id = (await self.hosted_zone(zone)).id
         keys = list(dict.fromkeys(f"{one.name} {one.rtype}" for one in (*deleted, *created)))
-        shown = ", ".join(keys[:4]) + (f" and {len(keys) - 4} more" if len(keys) > 4 else "")
+        shown = f"{', '.join(keys[:4])} and {len(keys) - 4} more" if keys[5:] else ", ".join(keys)
         advice = _needs("ChangeResourceRecordSets", f"on hostedzone/{zone_id} for {shown}")
         changes = [*(("DELETE", one) for one in deleted), *(("CREATE", one) for one in created)]
         path = f"/2013-04-01/hostedzone/{zone_id}/rrset/"

@@ -267,8 +267,8 @@ class ZoneFileProvider:
         """
         await trio.lowlevel.checkpoint()
         return (
-            f"dnslb has permission to replace {self._path(zone)}; this does not show that the "
-            "file is valid (use named-checkzone)"
+            f"dnslb has permission to replace {self._path(zone)}; to validate its content, run "
+            "named-checkzone"
         )
 
     async def caveat(self, zone: str) -> Caveat:

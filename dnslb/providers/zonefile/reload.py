@@ -60,7 +60,8 @@ class ReloadCommand:
         except TimeoutError:
             return f"the reload command {name!r} timed out while starting for {zone}"
         except (OSError, ValueError) as e:
-            return f"the reload command {name!r} could not be started for {zone}: {e}"
+            why = (e.strerror if isinstance(e, OSError) else None) or str(e)
+            return f"cannot run the reload command {name!r} for {zone} ({why.lower()})"
         if code == 0:
             return None
         how = (

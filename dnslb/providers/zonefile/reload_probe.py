@@ -268,32 +268,36 @@ class ReloadProbe:
             alerts.clear(RELOAD_UNTESTED)
             return
         zone = min(unknown)
-        zones = f"{zone} and {len(unknown) - 1} more zones" if len(unknown) > 1 else zone
-        why, step = self._why_unknown(unknown[zone])
-        sentence = f"cannot confirm that name servers reload {zones} after a change: {why}"
-        alerts.put("info", RELOAD_UNTESTED, "zone files", sentence, step)
+        zones = " and ".join(sorted(unknown))
+        if len(unknown) > 2:
+            zones = f"{zone} and {len(unknown) - 1} other zones"
+        alerts.put("info", RELOAD_UNTESTED, "zone files", *self._why_unknown(zones, unknown[zone]))
 
-    def _why_unknown(self, test: _Test) -> tuple[str, str]:
+    def _why_unknown(self, zones: str, test: _Test) -> tuple[str, str]:
+        """Return the alert's sentence and next step for ``zones``; ``test`` is that of one."""
         if test.lacks_server:
-            why = "no file-reload-command is set, and no server was found that serves the file"
-            return why, "set verify-servers to the name server that reads the file"
-        if test.stage is _Stage.WRITTEN:
-            why = "no name server returns dnslb's test record yet"
-            return why, (
-                f"wait for the test to finish; dnslb allows a server {self.load_s_max:g} s to load "
-                "the file"
+            sentence = (
+                f"cannot confirm that name servers reload {zones} after a change: no "
+                "file-reload-command is set, and no server was found that serves the file"
             )
-        if test.stage is _Stage.UNTESTED and not self._dry_run:
-            return "the reload test has not run yet", "wait; dnslb starts it automatically"
+            return sentence, "set verify-servers to the name server that reads the file"
+        if test.stage is _Stage.WRITTEN:
+            return (
+                f"testing whether the name servers reload {zones}; waiting for the test record",
+                f"wait; the test takes up to {self.load_s_max:g} s",
+            )
+        subject = f"the reload test for {zones}"
         if self._dry_run:
             return (
-                "the reload test needs to write a test record, which a dry run does not do",
+                f"{subject} is skipped in a dry run, because it writes a test record",
                 "run dnslb without --dry-run",
             )
-        why = (
-            "dnslb cannot write its test record, because updates of the zone are paused or blocked"
+        if test.stage is _Stage.UNTESTED:
+            return f"{subject} has not run yet", "wait; dnslb starts it automatically"
+        return (
+            f"{subject} is postponed while updates of the zone are paused or blocked",
+            "resume DNS updates, or resolve the other alerts of the zone",
         )
-        return why, "resume DNS updates, or resolve the other alerts of the zone"
 
 
 def _is_served(marker: ReloadMarker, servers: Collection[ServedText]) -> bool:
@@ -325,4 +329,4 @@ def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
         where = "" if os.sep in command.program else " in the PATH of this shell"
         text = f"file-reload-command {command.program!r} is not an executable program{where}"
         return Caveat(text, is_warning=True)
-    return Caveat(f"this command does not test zone reloading; {test}")
+    return Caveat(f"zone reloading was not tested; {test}")
