@@ -184,9 +184,7 @@ def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
     world.vote("a1", {A: "unknown", B: "unknown"}, reasons=decoded(reasons))
     (row,) = world.status.attention
     assert (row.severity, row.kind, row.subject) == ("warning", "agent-suspect", "a1")
-    assert row.sentence == (
-        "agent a1 casts no votes, because all its health checks are inconclusive: no route"
-    )
+    assert row.sentence == ("all health checks of agent a1 are inconclusive: no route")
     world.vote("a1", {A: "unknown", B: "unknown"}, complete=False)
     assert not world.kinds(), "it has just begun to check"
     world.vote("a1", {A: "up"})

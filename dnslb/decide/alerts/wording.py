@@ -205,18 +205,15 @@ def agent_alerts(
     for agent in agents:
         next_step = _agent_next_step(agent, is_anchor_seen=fresh > 0)
         if not agent.fresh and started:
+            text = f"agent {agent.sentence}"
             severity = "info" if agent.name in restarting else "warning"
-            rows.append(
-                StatusAlert.new(severity, "agent-silent", agent.name, agent.sentence, next_step)
-            )
+            rows.append(StatusAlert.new(severity, "agent-silent", agent.name, text, next_step))
         elif agent.suspect:
             rows.append(
                 StatusAlert.new("warning", "agent-suspect", agent.name, agent.sentence, next_step)
             )
         elif started and _has_no_vote(agent, settings):
-            text = (
-                f"agent {agent.name} casts no votes, because all its health checks are inconclusive"
-            )
+            text = f"all health checks of agent {agent.name} are inconclusive"
             next_step = f"check the network on the host of agent {agent.name}"
             if reason := _unknown_vote_reason(agent):
                 text += f": {reason}"
