@@ -29,7 +29,7 @@ from dnslb.config.config import (
     RaftConfig,
     Route53Config,
 )
-from dnslb.config.errors import ProblemCollector, format_key_path
+from dnslb.config.errors import Problem, ProblemCollector, cannot_read, format_key_path
 from dnslb.config.flag_types import PATH, VERIFY_OFF, ZONE_FILES, Address, Flag, is_loopback
 from dnslb.config.raw_and_parsed_values import SettingValues
 from dnslb.config.value_parsing import format_duration, is_world_readable, world_readable_warning
@@ -96,16 +96,14 @@ def _check_election(values: SettingValues, findings: ProblemCollector) -> None:
     if values.is_given(Config.election) or not values.is_valid(Config.election):
         return
     if values.document is None:
-        sentence = (
-            "required without a configuration file; give --config FILE, or set --election to "
-            f"{Config.election.kind.expected}"
-        )
+        sentence = "no configuration file; use --config FILE, or --election and other flags"
+        findings.add(Problem("--election", sentence, is_self_contained=True))
     else:
         sentence = (
             'missing key election; add election = "singleton" for a single instance, or "raft" or '
             '"k8s" for a cluster'
         )
-    findings.error("--election", sentence, file=values.document.name if values.document else "")
+        findings.error("--election", sentence, file=values.document.name)
 
 
 def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
@@ -130,12 +128,12 @@ def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
         )
     elsewhere = [agent for agent in agents if agent != values[Config.instance_id]]
     if elsewhere and not receivers and values.is_valid(HealthdConfig.listen):
-        step = f"set {values.spell(HealthdConfig.listen)} to accept reports from remote agents"
+        step = f"set {values.spell(HealthdConfig.listen)} to accept remote agents"
         if len(elsewhere) == count:
-            step += f", or list this instance as {values[Config.instance_id]!r}"
+            step += f", or add this instance, {values[Config.instance_id]}, as an agent"
         findings.warn(
             values.place(Config.agents),
-            "dnslb cannot receive votes from "
+            "dnslb cannot receive reports from "
             f"{', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''}; {step}",
         )
 
@@ -363,7 +361,7 @@ def _check_paths(
                 # Do not wait for the other paths: their checks ran concurrently and have had the
                 # same time.
                 wait_s = 0.0
-            why = f"{str(path)!r} cannot be read: {error.strerror}"
+            why = cannot_read(repr(str(path)), error.strerror)
         if why is not None:
             findings.error(values.place(flag), why)
         elif flag in _PRIVATE and is_world_readable(path):
@@ -379,7 +377,7 @@ def _why_unreadable(path: Path) -> str | None:
         why = "permission denied"
     else:
         return None
-    return f"{str(path)!r} cannot be read: {why}"
+    return cannot_read(repr(str(path)), why)
 
 
 def _why_no_directory(path: Path) -> str | None:

@@ -353,7 +353,7 @@ class Controller:
                 )
             accepted = validate_command(command, self._command_context(), now)
         except CommandRefused as e:
-            text = f'the command "{command.kind}" from {command.by} was refused: {e}'
+            text = f"refused '{command.kind}' from {command.by}: {e}"
             self._log.log("refused", text, now)
             self._actions.append(RespondToCommand(event.ticket, False, str(e)))
             return
@@ -376,6 +376,10 @@ class Controller:
             self._log.log(kind, text, now)
             return
         text = f"{command.by} ran {command.kind}: {accepted.sentence}"
+        # A short outcome already names the command, unless there was nothing to do.
+        is_short = command.kind not in ("release", "learn") and "; " not in accepted.sentence
+        if is_short and (accepted.changes or accepted.reread):
+            text = f"{accepted.sentence} (by {command.by})"
         self._log.log("command", text, now, reason=command.reason, by=command.by)
         if accepted.reread:
             self._zones.reread(accepted.reread)

@@ -65,7 +65,7 @@ def test_wrong_usage_is_exit_code_1(argv: list[str], told: str, capsys: Captured
 def test_no_arguments_suggests_the_demo(capsys: Captured) -> None:
     assert run([]) == 1
     told = capsys.readouterr().err.splitlines()
-    assert told[0].startswith("dnslb: --election: required without a configuration file; give ")
+    assert told[0].startswith("dnslb: no configuration file; use --config FILE")
     assert told[-1].endswith("try 'dnslb demo', which needs no configuration")
 
 

@@ -20,10 +20,7 @@ def test_mistyped_key_is_not_also_reported_as_missing(loader: Loader) -> None:
 
 def test_an_election_must_be_given(loader: Loader) -> None:
     assert loader.problems(argv=["-instance-id=one"]) == [
-        (
-            "--election: required without a configuration file; give --config FILE, or set "
-            "--election to singleton, k8s or raft"
-        )
+        "no configuration file; use --config FILE, or --election and other flags"
     ]
 
 
@@ -92,14 +89,14 @@ class TestAgents:
         assert [warning.removesuffix(" to tolerate one faulty agent") for warning in few] == told
 
     def test_remote_agents_without_a_vote_transport_give_a_warning(self, loader: Loader) -> None:
-        told = "--agent: dnslb cannot receive votes from b, c, d and others; set --healthd-listen"
+        told = "--agent: dnslb cannot receive reports from b, c, d and others; set --healthd-listen"
         warnings = loader.warnings(argv=[*MINIMAL, "-agent=one,b,c,d,e"])
         (warning,) = [w for w in warnings if w.startswith(told)]
         assert "list this instance" not in warning, "it is listed already"
 
     def test_remote_agents_with_etcd_give_no_transport_warning(self, loader: Loader) -> None:
         argv = [*MINIMAL, "-agent=one,b,c", "-etcd=http://192.0.2.1:1"]
-        assert not [w for w in loader.warnings(argv=argv) if "cannot receive votes" in w]
+        assert not [w for w in loader.warnings(argv=argv) if "cannot receive reports" in w]
 
 
 class TestProviders:
@@ -280,13 +277,13 @@ class TestFiles:
         argv = [*MINIMAL, "-agent=a", "-healthd-listen=[::]:443", f"-healthd-crt={tmp_path}"]
         assert loader.problems(argv=[*argv, f"-healthd-key={tmp_path}/gone"]) == [
             "--healthd-ca: required with --healthd-listen",
-            f"--healthd-crt: {str(tmp_path)!r} cannot be read: not a regular file",
-            "--healthd-key: 'gone' cannot be read: no such file",
+            f"--healthd-crt: cannot read {str(tmp_path)!r} (not a regular file)",
+            "--healthd-key: cannot read 'gone' (no such file)",
         ]
         # So does a file in a directory that may not be entered raise an error of its own.
         name = "a" * 300
         assert loader.problems(argv=[*argv, f"-healthd-key={name}", "-healthd-ca=here"])[-1] == (
-            f"--healthd-key: {name!r} cannot be read: File name too long"
+            f"--healthd-key: cannot read {name!r} (file name too long)"
         )
 
     def test_socket_path_over_107_bytes_is_rejected(self, loader: Loader) -> None:

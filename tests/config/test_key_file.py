@@ -56,7 +56,7 @@ def test_key_file_with_windows_encoding_is_read(
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("", "expected a statement 'key NAME { ... };'"),
+        ("", "is not a TSIG key file (expected 'key NAME { ... };')"),
         (KEY.replace("hmac-sha256", "hmac-md5"), "unsupported algorithm 'hmac-md5'"),
         (KEY.replace(SECRET, f"{SECRET}?"), "is not base64"),
     ],
@@ -65,7 +65,7 @@ def test_invalid_key_is_reported_with_its_configuration_line(
     loader: Loader, key_file: KeyFile, capsys: pytest.CaptureFixture[str], text: str, told: str
 ) -> None:
     (problem,) = loader.problems(BIND.format(key_file(text)))
-    assert problem.startswith("dnslb.toml:4: bind-key-file: the key file tsig.key")
+    assert problem.startswith("dnslb.toml:4: bind-key-file: tsig.key is ")
     assert told in problem
     argv = ["-cfg", str(loader.file), "-election=singleton", "--json", "--offline"]
     assert run(argv, {}) == 1
@@ -78,7 +78,7 @@ def test_missing_key_file_is_reported_with_its_configuration_line(
     loader: Loader, tmp_path: Path
 ) -> None:
     (problem,) = loader.problems(BIND.format(tmp_path / "none"))
-    assert problem.startswith("dnslb.toml:4: bind-key-file: the key file none cannot be read: ")
+    assert problem.startswith("dnslb.toml:4: bind-key-file: cannot read none (")
 
 
 def test_world_readable_key_file_gives_a_warning(loader: Loader, key_file: KeyFile) -> None:

@@ -67,8 +67,8 @@ def test_slashes_within_a_secret_are_no_comment() -> None:
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
-        (WRITTEN, "", "a statement 'key NAME"),
-        ("key ", "zone ", "a statement 'key NAME"),
+        (WRITTEN, "", "expected 'key NAME"),
+        ("key ", "zone ", "expected 'key NAME"),
         ("};", "}", "does not end in '};'"),
         (f'secret "{SECRET}";', "", "no algorithm or no secret"),
         ("algorithm hmac-sha256;", "", "no algorithm or no secret"),
@@ -102,7 +102,7 @@ def test_malformed_key_error_names_the_file_but_not_the_secret(
 
 
 def test_missing_or_unusable_key_file_is_a_config_error(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="No such file"):
+    with pytest.raises(ConfigError, match="no such file"):
         load_key(tmp_path / "missing")
     with pytest.raises(ConfigError, match="directory"):
         load_key(tmp_path)
@@ -111,7 +111,7 @@ def test_missing_or_unusable_key_file_is_a_config_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="larger than"):
         load_key(large)
     binary.write_bytes(b"\xff\x00")
-    with pytest.raises(ConfigError, match="a statement 'key NAME"):
+    with pytest.raises(ConfigError, match="expected 'key NAME"):
         load_key(binary)
 
 

@@ -78,7 +78,9 @@ async def test_rejected_key_is_reread_from_its_file(named: StartNamed, tmp_path:
     with pytest.raises(ProviderRefusal, match=refused):
         await values(provider)
     file.write_text("half of a")
-    with pytest.raises(ProviderRefusal, match=r"rereading the key file also failed: the key file"):
+    with pytest.raises(
+        ProviderRefusal, match=r"rereading the key file also failed: .* is not a TSIG key file"
+    ):
         await values(provider)
     file.write_text(key_statement(replace(KEY, name="other-key")))
     with pytest.raises(ProviderRefusal, match=r"different key, 'other-key'; run 'dnslbctl reload'"):

@@ -51,7 +51,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return 0
     wanted = parse_arguments(argv, (CANARY, JSON), USAGE)
     if wanted.words:
-        raise DnslbError(f"unexpected argument {wanted.words[0]!r}; usage: {USAGE}")
+        raise DnslbError(f"unexpected argument {wanted.words[0]!r}\nusage: {USAGE}")
     canary = wanted[CANARY]
     name = None if canary is None else _parse_canary_name(canary)
     config = load_command_config(wanted.flags, environ)

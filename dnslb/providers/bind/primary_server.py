@@ -31,6 +31,7 @@ from dnslb.net.file_io_timeouts import decode_text, format_path_with_mtime, read
 ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
 FILE_BYTES_MAX = 65_536
 NAMES_LISTED_MAX = 5
+_EXPECTED = "expected 'key NAME { ... };'"
 _ADVICE = "generate a key with 'tsig-keygen -a hmac-sha256 dnslb-key'"
 _OWN_FILE_ADVICE = (
     "move dnslb's key into its own file, and include that in the server's configuration"
@@ -70,6 +71,10 @@ class TsigKey:
         return make_signer(self.name, self.algorithm, self.secret)
 
 
+class _NoKeyStatement(ConfigError):
+    """The text has no ``key`` statement, so it is probably another kind of file."""
+
+
 def load_key(path: Path) -> TsigKey:
     """Load a TSIG key from a file in BIND's (``tsig-keygen``) or Knot's format.
 
@@ -78,9 +83,9 @@ def load_key(path: Path) -> TsigKey:
     try:
         data = read_file(path, FILE_BYTES_MAX)
     except OSError as e:
-        raise ConfigError(f"the key file {path} cannot be read: {e.strerror or e}") from e
+        raise ConfigError(f"cannot read {path} ({str(e.strerror or e).lower()})") from e
     if len(data) > FILE_BYTES_MAX:
-        raise ConfigError(f"the key file {path} is larger than {FILE_BYTES_MAX} bytes; {_ADVICE}")
+        raise ConfigError(f"{path} is larger than {FILE_BYTES_MAX} bytes; {_ADVICE}")
     try:
         text = decode_text(data)
     except UnicodeDecodeError:
@@ -89,8 +94,10 @@ def load_key(path: Path) -> TsigKey:
     read = _parse_knot_key if _KNOT_KEYS.search(text) else parse_key
     try:
         return replace(read(text), origin=format_path_with_mtime(path))
+    except _NoKeyStatement as e:
+        raise ConfigError(f"{path} is not a TSIG key file ({_EXPECTED}); {_ADVICE}") from e
     except ConfigError as e:
-        raise ConfigError(f"the key file {path}: {e}") from e
+        raise ConfigError(f"{path} is invalid: {e}") from e
 
 
 def parse_key(text: str) -> TsigKey:
@@ -102,11 +109,11 @@ def parse_key(text: str) -> TsigKey:
     tokens = _tokens(_COMMENT.sub(lambda found: found[1] or " ", text))
     keys = [statement for statement in _statements(tokens) if statement[0] == "key"]
     if len(keys) > 1:
-        raise ConfigError(f"expected exactly one key, found {len(keys)}: {_OWN_FILE_ADVICE}")
+        raise ConfigError(f"expected exactly one key, found {len(keys)}; {_OWN_FILE_ADVICE}")
     if keys:
         tokens = keys[0]
     if tokens[:1] != ["key"] or tokens[2:3] != ["{"]:
-        raise ConfigError(f"expected a statement 'key NAME {{ ... }};'; {_ADVICE}")
+        raise _NoKeyStatement(f"{_EXPECTED}; {_ADVICE}")
     if tokens[-2:] != ["}", ";"]:
         raise ConfigError(f"the key statement does not end in '}};'; {_ADVICE}")
     given: dict[str, str] = {}
