@@ -134,15 +134,15 @@ def raft(session: CommandSession) -> int:
 
 
 def _run_raft_command(session: CommandSession, command: str, arguments: list[str]) -> None:
-    """Send a Raft command and print its result, with a summary on standard error."""
+    """Send a Raft command and print its result, with a summary if standard error is a terminal."""
     from dnslbctl import raft_outcome  # noqa: PLC0415 - rare
 
     request: dict[str, object] = {"command": command, "arguments": arguments}
     if session.call.has("--async"):
         request["async"] = True
     client = session.command_client()
-    has_summary = not session.json and not session.call.has("--async")
-    changes_members = has_summary and command in raft_outcome.MEMBERSHIP_COMMANDS
+    is_interactive = sys.stderr.isatty() and not session.call.has("--async")
+    changes_members = is_interactive and command in raft_outcome.MEMBERSHIP_COMMANDS
     before = raft_outcome.fetch_members(client) if changes_members else None
     wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
     reply = client.post("/raft", request, wait_s).value
@@ -150,7 +150,7 @@ def _run_raft_command(session: CommandSession, command: str, arguments: list[str
     session.show(values, lambda: map(output.sanitize, reply["lines"]))
     if changes_members:
         summary = raft_outcome.summarize_change(client, command, arguments, before)
-    elif has_summary and command.startswith("leadership_transfer"):
+    elif is_interactive and command.startswith("leadership_transfer"):
         summary = f"{values['id']} is now the leader (term {values['term']})"
     if summary:
         sys.stderr.write(f"{output.sanitize(summary)}\n")

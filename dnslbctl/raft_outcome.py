@@ -1,4 +1,4 @@
-"""One-line summaries of successful Raft membership commands."""
+"""One-line summaries of successful Raft membership commands, for users at a terminal."""
 
 from __future__ import annotations
 

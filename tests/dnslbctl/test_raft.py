@@ -97,7 +97,7 @@ DEMOTED = replace(THREE, members=(*TWO.members, replace(THREE.members[2], suffra
         ("remove_server c -y", THREE, THREE, "remove_server c succeeded; see dnslbctl members"),
     ],
 )
-def test_membership_change_is_summarized_on_standard_error(
+def test_membership_change_is_summarized_on_a_terminal(
     line: str,
     before: ClusterView,
     after: ClusterView,
@@ -114,10 +114,11 @@ def test_membership_change_is_summarized_on_standard_error(
             return ClusterReply(("index: 9",), {"index": 9})
 
         monkeypatch.setattr(daemon.shown, "execute", execute)
-        assert main(["--socket", str(daemon.path), "raft", *line.split()]) == 0
-        assert tuple(capsys.readouterr()) == ("index: 9\n", f"{summary}\n")
-        assert main(["--socket", str(daemon.path), "--json", "raft", *line.split()]) == 0
-        assert capsys.readouterr().err == ""
+        for is_terminal, expected in ((True, f"{summary}\n"), (False, "")):
+            daemon.shown.members = before
+            monkeypatch.setattr("sys.stderr.isatty", lambda answer=is_terminal: answer)
+            assert main(["--socket", str(daemon.path), "raft", *line.split()]) == 0
+            assert tuple(capsys.readouterr()) == ("index: 9\n", expected)
 
 
 @pytest.mark.parametrize("typed", ["add-voter", "add_voter"])
