@@ -267,7 +267,7 @@ def _write_untested_finding(zone: str, *, is_marked: bool, has_canary: bool) -> 
         untested = "write permission is tested only for the canary name"
     if is_marked:
         later = "a running dnslb tests this zone when it writes the ownership marker"
-        return ProviderFinding("info", zone, f"{untested}; {later}")
+        return ProviderFinding("ok", zone, f"the zone is readable, but {untested}; {later}")
     sentence = (
         f"{untested}; ownership markers are not in use, so a missing permission would go "
         "unnoticed until the first DNS update"
