@@ -266,8 +266,10 @@ It is shorter than `LEADERLESS_S` because no election can succeed in that situat
 """
 _LEADER_CHANGE_S = 2.0
 """A leader's alert that ends this soon after the leader changed did not really resolve."""
-_AGENTS_SETTLE_S = 5.0
-"""How long a new leader's alerts about agents are hidden, while the first reports reach it."""
+_NEW_LEADER_SETTLE_S = 5.0
+"""How long a new leader's alerts are hidden if they are about agents, whose first reports are still
+on their way to it, or if they date from an earlier term.
+"""
 _AGENT_KINDS = ("no-quorum-of-agents", "agent-silent")
 SILENT_S = 10.0
 REFUSED_S = 15.0
@@ -352,6 +354,7 @@ class ClusterStatus:
         self.liveness = PeerLiveness(node, clock, forwarding.send)
         self.inquiries = PeerPoller(me.id, forwarding.query_member)
         self._leader_alerts: tuple[str, _AlertsByKey] = ("", {})
+        self._alerts_predate_term = False
         # The leader whose alerts are shown, and the keys of those alerts.
         self._shown_for_leader: tuple[str | None, set[tuple[str, str]]] = (None, set())
         # When the leader last changed while its alerts were shown, and the keys of those alerts.
@@ -388,6 +391,7 @@ class ClusterStatus:
     def receive_alerts(self, peer: str, alerts: LeaderAlerts | LeaderAlertsWithFacts) -> None:
         """Store the alerts of ``peer``, to be shown while it is the leader."""
         self._leader_alerts = (peer, shared_alerts.from_message(alerts))
+        self._alerts_predate_term = False
 
     def _send_alerts(self) -> None:
         """As the leader, send our root-cause alerts to the other members whenever they change."""
@@ -518,9 +522,10 @@ class ClusterStatus:
             cluster = member.configuration.cluster_id
             self._note("membership", f"{member.id} (this member) joined the cluster {cluster}")
         if leader is not None and (term, leader) != self._logged_leader:
-            # Alerts belong to one term: they must not reappear if their sender is elected again.
+            # Do not discard the old alerts: up to 0.3.0, a leader that is quickly elected again
+            # sends its alerts only if they have changed.
             if self._leader_alerts[0] == self._logged_leader[1]:
-                self._leader_alerts = ("", {})
+                self._alerts_predate_term = True
             self._sent_alerts = {}
             self._logged_leader = (term, leader)
             self._leader_since = self._clock.now().mono
@@ -621,8 +626,9 @@ class ClusterStatus:
             self._left_by_leader = (now, shown)
         is_current = member.role != "leader" and sender == member.leader
         added = {key: row for key, row in theirs.items() if is_current and key not in rows}
-        if now - self._leader_since < _AGENTS_SETTLE_S:
-            added = {key: row for key, row in added.items() if key[0] not in _AGENT_KINDS}
+        if now - self._leader_since < _NEW_LEADER_SETTLE_S:
+            recent = {} if self._alerts_predate_term else added
+            added = {key: row for key, row in recent.items() if key[0] not in _AGENT_KINDS}
         self._shown_for_leader = (member.leader, set(added))
         rows.update(added)
 

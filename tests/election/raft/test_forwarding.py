@@ -125,6 +125,24 @@ async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_agai
         assert key not in b.rows
 
 
+async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    """Releases up to 0.3.0 do not notice a re-election between two of their alert updates."""
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        b, c, key = made.daemons["b"], made.daemons["c"], ("held", "h1")
+        a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
+        await trio.sleep(2.5)
+        assert key in c.rows
+        for one in (a, b):
+            one.member.status._send = lambda peer, message: True
+        await a.raft("leadership_transfer_to_server", "b", "b:1")
+        await trio.sleep(2.5)
+        await b.raft("leadership_transfer_to_server", "a", "a:1")
+        await trio.sleep(7.5)
+        assert key in c.rows
+
+
 async def test_alerts_of_a_new_leader_about_agents_are_shown_only_if_they_last(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
