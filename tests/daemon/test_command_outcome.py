@@ -159,6 +159,13 @@ def test_override_that_leaves_the_address_in_dns_gives_the_reason() -> None:
     )
 
 
+def test_drain_of_the_last_healthy_address_does_not_call_it_unhealthy() -> None:
+    www = replace(lb("www.example.org", ep(f"tcp://{A}:80")), rule="keep")
+    answer = RespondToCommand(1, True, "drained", (www.name,), (A,))
+    (said,) = describe_result({}, picture(www), Command("drain", (A,), "kim"), answer)
+    assert said.endswith("drain: every endpoint is down or drained, so it is the last resort")
+
+
 def test_clear_does_not_report_a_down_address_as_recovered() -> None:
     kept = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=(A,))
     answer = RespondToCommand(1, True, "cleared", (kept.name,), (A,))

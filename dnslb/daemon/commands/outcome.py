@@ -132,7 +132,7 @@ def _describe_address(
         if withdraws:
             why = view.sentence
             if view.rule == "keep":
-                why = "no endpoint is healthy, so it is the last resort"
+                why = "every endpoint is down or drained, so it is the last resort"
             return f"{shown} stays in DNS for {name} despite the {command.kind}: {why}"
         text = f"{shown} {'is still' if was else 'is now'} in DNS for {name}"
         mine = (one for one in view.endpoints if one.endpoint.address == address)
