@@ -270,6 +270,7 @@ class PropagationTracker:
                 self._journal.log("not-published", text, now, server=server)
         for server in sorted(before - behind):
             text = f"name server {server} has caught up with the changes to {zone.name}"
-            if report.queried is not None and server not in report.queried:
+            is_dropped = report.queried is not None and server not in report.queried
+            if is_dropped or report.unverified is not None:
                 text = f"name server {server} is no longer queried for {zone.name}"
             self._journal.log("caught-up", text, now, server=server)

@@ -259,6 +259,15 @@ def test_log_distinguishes_a_server_that_caught_up_from_one_no_longer_queried() 
     ]
 
 
+def test_server_has_not_caught_up_when_the_name_servers_become_unknown() -> None:
+    world = applied()
+    world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
+    world.feed(PublicationChecked(VerificationReport(ZONE, unverified="the NS lookup failed")))
+    assert [text for kind, text in world.log if kind == "caught-up"] == [
+        "name server ns2 is no longer queried for example.org"
+    ]
+
+
 def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> None:
     world = applied()
     world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(silent=True),))))
