@@ -92,7 +92,7 @@ class TestAgents:
         told = "--agent: dnslb cannot receive reports from b, c, d and others; set --healthd-listen"
         warnings = loader.warnings(argv=[*MINIMAL, "-agent=one,b,c,d,e"])
         (warning,) = [w for w in warnings if w.startswith(told)]
-        assert "list this instance" not in warning, "it is listed already"
+        assert "add this instance" not in warning, "it is listed already"
 
     def test_remote_agents_with_etcd_give_no_transport_warning(self, loader: Loader) -> None:
         argv = [*MINIMAL, "-agent=one,b,c", "-etcd=http://192.0.2.1:1"]
@@ -308,8 +308,7 @@ class TestReportAge:
         argv = [*MINIMAL, "-etcd=http://192.0.2.1:1", "-agent=a,b,c"]
         told = "--report-max-age: 30s is not longer than the agents' default keep-alive"
         warnings = loader.warnings(argv=[*argv, "-report-max-age=30"])
-        (warning,) = [w for w in warnings if w.startswith(told)]
-        assert "list this instance" not in warning, "it is listed already"
+        assert sum(w.startswith(told) for w in warnings) == 1
         assert not [w for w in loader.warnings(argv=argv) if "report-max-age" in w]
 
 
