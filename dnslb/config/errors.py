@@ -233,6 +233,16 @@ def typo_hint(word: str, words: Iterable[str]) -> str:
     return f"; did you mean {meant}?" if meant else ""
 
 
+def steering_hint(key: str) -> str:
+    """Return a pointer to the guide if ``key`` asks for weights or geo, or an empty string."""
+    if key.lower() not in ("weight", "weights", "geo", "geoip", "region", "regions"):
+        return ""
+    return (
+        "; dnslb gives all clients the same records, but your name server can steer them by weight "
+        "or location: see docs/guides/weights-and-geo.md"
+    )
+
+
 class Origin(Protocol):
     """The source of a configuration value, used to give errors a location."""
 

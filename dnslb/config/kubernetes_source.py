@@ -12,7 +12,7 @@ import re
 from typing import Literal, NamedTuple
 from urllib.parse import quote, unquote, unquote_plus
 
-from dnslb.config.errors import typo_hint
+from dnslb.config.errors import steering_hint, typo_hint
 from dnslb.errors import InvalidValue
 from dnslb.model.monitor import HTTP_PORTS
 from dnslb.model.site_names import to_site
@@ -141,7 +141,8 @@ def _read_parameters(url: str) -> dict[str, str]:
     for pair in filter(None, url.partition("?")[2].split("&")):
         key, _, text = pair.partition("=")
         if key not in _PARAMETERS:
-            hint = typo_hint(key.lower(), _PARAMETERS) or f"; expected {', '.join(_PARAMETERS)}"
+            hint = steering_hint(key) or typo_hint(key.lower(), _PARAMETERS)
+            hint = hint or f"; expected {', '.join(_PARAMETERS)}"
             raise InvalidValue(f"unknown parameter {key[:20]!r} in a k8s:// URL{hint}")
         if key in given:
             raise InvalidValue(f"the parameter {key} appears twice in a k8s:// URL")

@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from dnslb.config.errors import ProblemCollector, typo_hint
+from dnslb.config.errors import ProblemCollector, steering_hint, typo_hint
 from dnslb.config.flag_types import (
     HOST,
     HOST_HEADER,
@@ -519,11 +519,6 @@ _TABLES: dict[str, Iterable[str]] = {
 }
 
 
-_STEERING_KEYS = frozenset({"weight", "weights", "geo", "geoip", "region", "regions"})
-_STEERING_HINT = (
-    "; dnslb gives all clients the same records, but your name server can steer them by weight or "
-    "location: see docs/guides/weights-and-geo.md"
-)
 _NOTIFY_HINT = "; for Slack and other receivers, see docs/operations/alerting.md"
 _AS_DEFAULT = " or, as the default for all names, above the first table"
 
@@ -533,8 +528,8 @@ def unknown_key_hint(key: str, known: Iterable[str]) -> str:
 
     The hint names the table that the key belongs in, the guide for it, or a similar ``known`` key.
     """
-    if key.lower() in _STEERING_KEYS:
-        return _STEERING_HINT
+    if hint := steering_hint(key):
+        return hint
     for table, keys in _TABLES.items():
         if key in keys:
             return f"; this key belongs in {table}{_AS_DEFAULT if key in DEFAULT_KEYS else ''}"

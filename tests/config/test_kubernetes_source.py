@@ -70,6 +70,7 @@ def test_spelling_and_check_do_not_change_which_watch_a_source_uses() -> None:
         ("nodes?check=tcp:80&selector=", "selector in a k8s:// URL is empty"),
         ("nodes?check=tcp:80&selector=edge:yes", "invalid label selector 'edge:yes'"),
         ("nodes?check=tcp:80&selector=a=b&c=d", "unknown parameter 'c'"),
+        ("nodes?check=tcp:80&Weight=3", "see docs/guides/weights-and-geo.md"),
         ("nodes?check=tcp:80&publish=both", "expected internal or external"),
         ("nodes?check=tcp:80&kubeconfig=~/.kube/config", "expected an absolute path"),
         ("nodes?check=tcp:80&kubeconfig=/a%00", "not printable"),
