@@ -113,5 +113,5 @@ def _print_time_breakdown(outage: SimulatedOutage, written: DnsUpdateTime | None
     else:
         measured = plural(written.measured, "change")
         print(
-            f"  DNS write  {written.span} (from the last {measured}, including pauses and retries)"
+            f"  DNS write  {written.span} (from the last {measured}, including delays and retries)"
         )

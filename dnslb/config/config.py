@@ -536,7 +536,8 @@ class EtcdConfig:
         "etcd-interval-monitoring",
         duration(1, INTERVAL_S_MAX),
         10.0,
-        "how often to check that etcd still has the current health check definitions; at most 10s",
+        "how often to re-read the list of health checks that dnslb stores in etcd for the agents; "
+        "the leader restores the list if it was changed; at most 10s",
     )
     ca: Flag[Path | None] = Flag(
         "etcd-ca",

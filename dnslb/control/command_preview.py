@@ -205,6 +205,7 @@ class PreviewBuilder:
                 self._add_effect("it is in DNS as a last resort, which the drain overrides")
             self._add_effect(f"withdrawn from DNS immediately; {follow}")
             self._warn_priority_failover(one)
+            self._warn_unapproved_failback(one)
 
     def _warn_below_minimum(self, one: TargetedEndpoints) -> None:
         if one.remainder == "few":
@@ -223,6 +224,27 @@ class PreviewBuilder:
         if left and min(left) > min(e.endpoint.priority for e in one.endpoints):
             takes_over = _pluralize(left.count(min(left)), "endpoint")
             self._warn(f"priority {min(left)} takes over with {takes_over}")
+
+    def _warn_unapproved_failback(self, one: TargetedEndpoints) -> None:
+        """Warn if the drain would publish addresses that await manual failback.
+
+        They are the only healthy addresses of the active priority that are not desired. dnslb
+        publishes them when no other address is healthy or unknown (`promote_spares`).
+        """
+        view = one.view
+        active = [e.endpoint.priority for e in one.endpoints if e.endpoint.address in view.desired]
+        left = [e.endpoint for e in view.endpoints if e.endpoint.address in one.remain]
+        if not active or not left or any(e.counts_as == "unknown" for e in view.endpoints):
+            return
+        if any(
+            e.address in view.desired or e.priority > min(active) or is_target(e.address)
+            for e in left
+        ):
+            return
+        best = min(e.priority for e in left)
+        added = sorted({e.address for e in left if e.priority == best})
+        verb = "is" if len(added) == 1 else "are"
+        self._warn(f"{_abbreviate_list(added)} {verb} published instead, without failback approval")
 
     def _force_up(self, one: TargetedEndpoints) -> None:
         row = one.endpoints[0]
@@ -326,6 +348,7 @@ class PreviewBuilder:
             self._add_effect(f"{_format_healthy_change(one)} (min-published {least})", one.name)
             self._warn_below_minimum(one)
             self._warn_priority_failover(one)
+            self._warn_unapproved_failback(one)
         self._list_subjects(one.orders)
 
     def _force_several(self, one: TargetedEndpoints, kind: str) -> None:

@@ -85,8 +85,8 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         (
             "expect = [200, 299, 401]",
             (
-                ".expect: expected one or more ranges of status codes, "
-                "such as [200, 299], found [200, 299, 401]"
+                ".expect: expected pairs of lowest and highest status code, "
+                "such as [200, 299] or [200, 200, 301, 302], found [200, 299, 401]"
             ),
         ),
     ],

@@ -273,11 +273,14 @@ def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
         ("ttl = 1.5", f"ttl: expected {TTL}, found 1.5"),
         (
             "expect = [200]",
-            "expect: expected one or more ranges of status codes, such as [200, 299], found [200]",
+            (
+                "expect: expected pairs of lowest and highest status code, such as [200, 299] or "
+                "[200, 200, 301, 302], found [200]"
+            ),
         ),
         (
             "expect = [299, 200]",
-            "expect: expected one or more ranges of status codes, such as [200, 299]",
+            "expect: expected pairs of lowest and highest status code, such as [200, 299]",
         ),
         ("expect = 204", "expect: expected a range of status codes, such as [200, 299]; for 204 "),
         ("expect = [99, 200]", "expect[0]: expected a whole number from 100 to 599, found 99"),

@@ -145,3 +145,20 @@ def test_approve_preview_rejects_endpoint_as_subject() -> None:
 def test_invalid_preview_request_is_malformed(body: object, said: str) -> None:
     with pytest.raises(Malformed, match=said):
         parse_preview_request(encode(body), NOW.wall)
+
+
+@pytest.mark.parametrize(
+    ("others", "is_named"),
+    [
+        ((), True),
+        ((at("", 3),), False),
+        ((at("", 3, "unknown"),), False),
+        ((at("", 3, priority=1, published=False),), False),
+    ],
+)
+def test_drain_preview_names_the_address_that_skips_failback_approval(
+    others: tuple[Any, ...], is_named: bool
+) -> None:
+    view = lb("web", at("", 1), at("", 2, published=False), *others)
+    effects = [one["text"] for one in preview(picture(view), *on("drain", "web 1"))["effects"]]
+    assert ("192.0.2.2 is published instead, without failback approval" in effects) == is_named

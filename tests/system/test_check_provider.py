@@ -143,6 +143,14 @@ def test_policy_without_a_marker_grant_is_an_error(
     (error,) = check.errors()
     assert f"add 'grant \"dnslb-key.\" name _dnslb.{ZONE}. TXT;'" in error
     assert check.errors("-bind-ownership=off") == []
+    assert re.search(rf"info +{ZONE}: has no ownership marker yet", check.text()[1])
+
+
+def test_summary_counts_warnings_too(tmp_path: Path, capsys: Captured, ground: Ground) -> None:
+    ground.set_marker(THEIRS)
+    check = Check(ground, tmp_path, capsys)
+    warnings = len(re.findall(r"^warning ", check.text()[1], re.MULTILINE))
+    assert re.search(rf"^1 error, {warnings} warnings?$", check.err, re.MULTILINE)
 
 
 def test_provider_is_checked_even_without_load_balancers(

@@ -24,6 +24,7 @@ from dnslb.config.arguments import asks_for_help
 from dnslb.config.config import Config
 from dnslb.config.flag_types import SWITCH, TEXT, Flag
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
+from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError, InvalidValue, ProviderError
 from dnslb.model.names import to_name
 from dnslb.net.clock import Clock
@@ -85,7 +86,8 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         }
         print(json.dumps(shown, indent=2))
     elif errors:
-        print(f"{errors} error{'' if errors == 1 else 's'}", file=sys.stderr)
+        warnings = sum(finding.level == "warning" for finding in findings)
+        print(f"{plural(errors, 'error')}, {plural(warnings, 'warning')}", file=sys.stderr)
     return 1 if errors else 0
 
 
