@@ -299,6 +299,7 @@ _REQUIRED = {
     "bash|zsh|fish": "a shell (bash, zsh or fish)",
     "--reason": '--reason, such as --reason "planned maintenance"',
     "--for": "--for, such as --for 1h or --for forever",
+    "--reason --for": '--reason and --for, such as --reason "incident 1234" --for 1h',
 }
 """How an error names each required argument and option."""
 LB_COMMANDS = ("endpoints", "why", "drain", "force-up", "force-down", "clear", "undrain")
@@ -429,9 +430,10 @@ def _validate_arguments(verb: CommandSpec, arguments: list[str], given: dict[str
     for one, other in (("--watch", "--at"), ("--watch", "--csv"), ("--csv", "--json")):
         if one in given and other in given:
             raise UsageError(f"{one} and {other} cannot be combined", verb.name)
+    required = (option.name for option in verb.options if option.required)
+    if missing := [name for name in required if not given.get(name, "").strip()]:
+        raise UsageError(f"{verb.name} requires {_REQUIRED[' '.join(missing)]}", verb.name)
     for option in verb.options:
-        if option.required and not given.get(option.name, "").strip():
-            raise UsageError(f"{verb.name} requires {_REQUIRED[option.name]}", verb.name)
         # An empty option value usually comes from an unset shell variable.
         if option.value and given.get(option.name) == "":
             raise UsageError(

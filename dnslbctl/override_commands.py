@@ -6,6 +6,7 @@ a typo changes nothing; the requests then go out in order and stop at the first 
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 from dnslbctl import output, prompt, streams
@@ -18,6 +19,10 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 MATCHES_LISTED_MAX = 20
+_WAITING = (
+    "waiting for the name servers to update and for cached responses to expire; "
+    "Ctrl-C does not undo the drain"
+)
 
 
 def run_override(session: CommandSession) -> int:
@@ -30,6 +35,8 @@ def run_override(session: CommandSession) -> int:
         for subject in unmatched:
             _reject_load_balancer_name(session, kind, subject)
     _confirm_ambiguous(session, kind, matches)
+    if kind == "drain" and session.call.has("--wait") and sys.stderr.isatty():
+        sys.stderr.write(f"{_WAITING}\n")
     if len(subjects) > 1:
         _send_each(session, kind, subjects)
         return 0

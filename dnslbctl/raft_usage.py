@@ -115,7 +115,8 @@ def help_lines(program: str = DNSLBCTL) -> list[str]:
     rows = [(usage_of(command), TEXTS[command]) for command in COMMANDS]
     if program == DNSLBCTL:
         rows = sorted([*rows, (SAVE, SAVE_TEXT)])
-    else:  # raftadmin requires every argument
+    else:  # raftadmin requires every argument, and omits the leader's id
+        rows[[*COMMANDS].index("leader")] = ("leader", "show the leader's address")
         rows = [(usage.replace("[", "").replace("]", ""), text) for usage, text in rows]
     lines = []
     for usage, text in rows:

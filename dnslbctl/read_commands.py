@@ -127,13 +127,21 @@ def _endpoints_view(
     from dnslbctl.pages.endpoints import endpoints_page  # noqa: PLC0415 - few verbs need it
 
     why = "" if session.json else _why_unread(session, reply.value)
+    is_any_out = any(one["counts_as"] == "living" and not one["published"] for one in reply.value)
+    changes = _fetch_optional(session, "/changes") if is_any_out and not session.json else []
 
     def page(height: int | None = None) -> list[str]:
         terminal, several = session.terminal, len({one["lb"] for one in reply.value}) > 1
         column = mixed and several and (terminal.width or WIDE) >= WIDE
         seen = reply.value[:height]
         lines = endpoints_page(
-            seen, reply.at, terminal, mixed=column, unfiltered=unfiltered, why_unread=why
+            seen,
+            reply.at,
+            terminal,
+            mixed=column,
+            unfiltered=unfiltered,
+            why_unread=why,
+            changes=changes,
         )
         return lines + [""] * (len(reply.value) - len(seen))
 

@@ -43,6 +43,16 @@ def rejected_change_ids(status: messages.Status) -> frozenset[str]:
     return frozenset(row["subject"] for row in status["attention"] if row["kind"] == "dropped")
 
 
+def describe_held(status: messages.Status, held: Sequence[messages.Change]) -> str:
+    """Return a phrase that fits each of the `held` changes, such as "a rejected change"."""
+    ids, rejected = {change["id"] for change in held}, rejected_change_ids(status)
+    if ids <= rejected:
+        return "a rejected change"
+    if ids & rejected or _MORE in rejected:
+        return "a held or rejected change"
+    return "a change awaiting approval"
+
+
 def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
     """Return how many changes await approval and how many were rejected.
 

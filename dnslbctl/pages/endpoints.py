@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
@@ -44,21 +44,33 @@ def endpoints_page(
     mixed: bool = False,
     unfiltered: Sequence[messages.Endpoint] = (),
     why_unread: str = "",
+    changes: Sequence[messages.Change] = (),
 ) -> list[str]:
     """Render the endpoint table, with a heading line for each load balancer.
 
     With `mixed`, the endpoints are not grouped, and each row names its load balancer instead. If
     `endpoints` has been filtered, pass the full list as `unfiltered`; it is needed to tell which
     endpoints are standbys. `why_unread` explains unknown DNS records, if the cause is known.
+    `changes` shows which endpoints are about to be published.
     """
     if not endpoints:
         return ["no endpoints are configured"]
     minutes, active = _minutes(endpoints, terminal), _active_priorities(unfiltered or endpoints)
+    pending = {
+        (change["name"], address)
+        for change in changes
+        if change["state"] in ("pending", "applying")
+        for address in change["after"]
+    }
     down = (f"DOWN ({minutes}m)",) if minutes else ()
     header = ("ENDPOINT", "STATE", "IN DNS", "VOTES", "RTT", "SINCE", *down, "REASON")
     if mixed:
         named_rows = [
-            (one["lb"], *_row(one, at, terminal, minutes), _reason(one, active, why_unread))
+            (
+                one["lb"],
+                *_row(one, at, terminal, minutes),
+                _reason(one, active, why_unread, pending),
+            )
             for one in endpoints
         ]
         return table(("NAME", *header), named_rows, terminal, right=(5,), optional=5)
@@ -70,7 +82,7 @@ def endpoints_page(
             last = endpoint["lb"]
             rows.append(((last, "bold"), *("",) * (len(header) - 1)))
         where, *others = _row(endpoint, at, terminal, minutes)
-        rows.append((f"  {where}", *others, _reason(endpoint, active, why_unread)))
+        rows.append((f"  {where}", *others, _reason(endpoint, active, why_unread, pending)))
     return table(header, rows, terminal, right=(4,), optional=4)
 
 
@@ -127,7 +139,12 @@ def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]
     return active
 
 
-def _reason(endpoint: messages.Endpoint, active: Mapping[str, int], why_unread: str) -> str:
+def _reason(
+    endpoint: messages.Endpoint,
+    active: Mapping[str, int],
+    why_unread: str,
+    pending: Collection[tuple[str, str]],
+) -> str:
     """Explain an endpoint's state, or return "" if it is healthy and published.
 
     The daemon's reason only covers health, so it cannot explain a healthy endpoint outside DNS.
@@ -140,6 +157,8 @@ def _reason(endpoint: messages.Endpoint, active: Mapping[str, int], why_unread: 
     if endpoint.get("unread"):
         return why_unread or "DNS records not read yet"
     lb, priority = endpoint["lb"], endpoint["priority"]
+    if (lb, endpoint["address"]) in pending:
+        return "up; the DNS update that adds it is pending"
     if active.get(lb, priority) < priority:
         return f"standby (priority {priority}); priority {active[lb]} is active"
     return f"up but not published; see dnslbctl why {lb}"

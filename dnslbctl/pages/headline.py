@@ -145,8 +145,11 @@ def _dns_state(status: messages.Status) -> Headline:
             word, tone, dns = "STARTING", "warn", "failover begins once enough agents have reported"
         case "answered":
             word, tone, dns = HEALTHY, "ok", "the name servers return the expected records"
-        case "unanswered":
+        case "unanswered" if any(zone["lagging"] for zone in status["zones"]):
             word, tone, dns = "UPDATING", "warn", "a name server does not return the records yet"
+        case "unanswered":  # A new leader, for example, has not queried them yet.
+            word, tone = "UPDATING", "warn"
+            dns = "the records are not yet verified on all name servers"
         case "unwritten":
             word, tone, dns = "UPDATING", "warn", "some records have not been read or written yet"
         case "unasked" if status.get("asked_zones"):

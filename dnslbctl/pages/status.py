@@ -31,7 +31,13 @@ from dnslbctl.output import (
     table,
     text_of,
 )
-from dnslbctl.pages.alerts import OUTAGE, alerts_page, held_and_rejected_counts, root_cause_alerts
+from dnslbctl.pages.alerts import (
+    OUTAGE,
+    alerts_page,
+    describe_held,
+    held_and_rejected_counts,
+    root_cause_alerts,
+)
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.headline import headline, is_health_unknown
 from dnslbctl.pages.members import quorum_summary
@@ -93,7 +99,7 @@ def status_page(
         rows.append(
             (
                 "time to withdraw",
-                f"{summary} (including pauses and retries)",
+                f"{summary} (including delays and retries)",
             )
         )
     if cached := still_cached(changes, from_time(at)):
@@ -152,9 +158,10 @@ def _endpoint_counts(status: messages.Status) -> str:
     up, total = status["endpoints"]["living"], status["endpoints"]["total"]
     if is_health_unknown(status):
         return f"{total:,}, health unknown"
-    is_uncertain = status["loadbalancers"]["unknown"] and up < total
-    text = f"{up:,} of {total:,} {'known to be up' if is_uncertain else 'up'}"
+    text = f"{up:,} of {total:,} up"
     has_drains = any(order["kind"] == "drain" for order in status.get("overrides", ()))
+    if status["loadbalancers"]["unknown"] and up < total:
+        return f"{text}, {total - up:,} {'down, drained' if has_drains else 'down'} or unknown"
     return f"{text} and not drained" if has_drains and up < total else text
 
 
@@ -335,9 +342,9 @@ def _loadbalancer_counts(
     text = parts[0] if len(parts) == 1 else f"{lbs['total']:,} ({', '.join(parts)})"
     names = sorted({change["name"] for change in held})
     if len(names) == 1:
-        text += f"; {names[0]} has an unapproved DNS change"
+        text += f"; {names[0]} has {describe_held(status, held)}"
     elif names:
-        text += f"; {len(names):,} healthy names have unapproved DNS changes"
+        text += f"; {len(names):,} healthy names have {describe_held(status, held)}"
     return "names", text
 
 

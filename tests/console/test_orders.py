@@ -16,7 +16,7 @@ from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, PAUSED, RAFT
 from tests.console.wire import Wire, wire
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import WALL, ep, lb
+from tests.doubles.operations import WALL, ep, lb, picture
 
 
 async def order(hands: Hands) -> None:
@@ -351,5 +351,18 @@ def test_actions_that_have_nothing_to_act_on_say_so(daemon: Daemon) -> None:
             assert hands.forms == 0, key
             hands.clock_s[0] += 5
         assert len(hands.told) == 5, "a key that is held down is answered once"
+
+    drive(daemon.path, hand)
+
+
+def test_form_shows_the_published_address_before_the_check(daemon: Daemon) -> None:
+    view = ep("http://10.0.0.7:80")
+    view = view._replace(endpoint=replace(view.endpoint, address="192.0.2.7"))
+    daemon.shown.show(picture(lb("www.example.org", view)))
+
+    async def hand(hands: Hands) -> None:
+        await to_endpoint(hands, "192.0.2.7")
+        await hands.press("d")
+        await hands.until_shown("192.0.2.7 (http://10.0.0.7:80) of www.example.org, now up")
 
     drive(daemon.path, hand)

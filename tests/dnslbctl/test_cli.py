@@ -119,6 +119,7 @@ def test_no_command_selects_the_console() -> None:
         ("drain x --reason", "--reason requires a value"),
         ("drain x --reason ", "--reason requires a value"),
         ("drain x --reason=", "drain requires --reason, such as"),
+        ("force-down x", "force-down requires --reason and --for, such as"),
         ("force-up x --reason r", "force-up requires --for, such as"),
         ("force-down x --reason r --for soon", "--for: invalid duration 'soon'"),
         ("pause --reason r --for 0", "--for: invalid duration '0'"),

@@ -430,7 +430,44 @@ def test_status_shows_that_a_healthy_name_has_other_addresses_in_dns() -> None:
         [serializers.change_message(held)],
     )
     rows = [" ".join(line.split()) for line in page]
-    assert "names 1 healthy; www.example.org has an unapproved DNS change" in rows
+    assert "names 1 healthy; www.example.org has a change awaiting approval" in rows
     assert "endpoints 1 of 1 up" in rows
     (records,) = (one for one in rows if one.startswith("records "))
     assert records.endswith("; approval would add 192.0.2.1 and withdraw 192.0.2.9")
+
+
+def test_status_calls_a_rejected_change_rejected() -> None:
+    www, held = lb("www.example.org", ep("tcp://192.0.2.1:80")), change(state="held")
+    shown = status(picture(www, changes=(held,)))
+    rejection = {**status()["attention"][0], "kind": "dropped", "subject": held.id}
+    shown["attention"] = [rejection]
+    page = status_page(shown, WIDE, (), [serializers.change_message(held)])
+    assert "1 healthy; www.example.org has a rejected change" in "\n".join(page)
+
+
+@pytest.mark.parametrize(
+    ("state", "reason"),
+    [
+        ("pending", "up; the DNS update that adds it is pending"),
+        ("held", "up but not published; see dnslbctl why www.example.org"),
+    ],
+)
+def test_endpoint_about_to_be_published_is_not_shown_as_a_fault(state: str, reason: str) -> None:
+    rows = endpoints(picture(lb("www.example.org", ep("tcp://192.0.2.1:80", published=False))))
+    adds = serializers.change_message(change(state=state, before=(), after=("192.0.2.1",)))
+    pipe = Terminal(width=None, colour=False, unicode=True)
+    assert endpoints_page(rows, AT, pipe, changes=[adds])[-1].endswith(reason)
+
+
+def test_headline_blames_a_name_server_only_if_one_is_known_to_lag() -> None:
+    shown = status(picture(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
+    shown["dns"] = "unanswered"
+    assert headline(shown).detail.endswith("not yet verified on all name servers.")
+    shown["zones"][0]["lagging"] = [{"server": "192.0.2.53:53"}]
+    assert headline(shown).detail.endswith("a name server does not return the records yet.")
+
+
+def test_endpoint_count_does_not_imply_that_the_others_are_unknown() -> None:
+    both = ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")
+    shown = status(picture(lb("www.example.org", *both, state="unknown")))
+    assert "1 of 2 up, 1 down or unknown" in "\n".join(status_page(shown, WIDE))

@@ -76,3 +76,30 @@ def test_refusal_reports_what_was_applied(
     daemon.shown.perform = perform  # type: ignore[method-assign]
     assert main(["drain", A, B, C, "--reason", "r", *flags]) == 1
     assert capsys.readouterr().err == f"dnslbctl: {refused[0]}: not now\n{progress}\n"
+
+
+@pytest.mark.parametrize("endpoints", [[A], [A, B]])
+@pytest.mark.parametrize(
+    ("is_terminal", "flags", "lines"),
+    [(True, ["--wait"], 1), (False, ["--wait"], 0), (True, [], 0)],
+)
+def test_drain_announces_its_wait_only_on_a_terminal(
+    daemon: Daemon,
+    endpoints: list[str],
+    is_terminal: bool,
+    flags: list[str],
+    lines: int,
+    capsys: Output,
+) -> None:
+    before_reply: list[str] = []
+
+    async def perform(command: Command, timeout_s: float) -> CommandReply:
+        before_reply.extend(capsys.readouterr().err.splitlines())
+        return CommandReply(True, ("done",))
+
+    daemon.shown.perform = perform  # type: ignore[method-assign]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("sys.stderr.isatty", lambda: is_terminal)
+        assert main(["drain", *endpoints, "--reason", "r", *flags]) == 0
+    assert len(before_reply) == lines
+    assert all("Ctrl-C does not undo the drain" in line for line in before_reply)

@@ -22,7 +22,7 @@ from dnslbctl.console.forms.preview import (
     warning_line,
 )
 from dnslbctl.display_terms import describe_override
-from dnslbctl.output import Line, count, format_expiry, sanitize
+from dnslbctl.output import Line, count, format_expiry, record_value, sanitize
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.viewmodel import EndpointRow, Key, ViewModel
 
@@ -40,12 +40,14 @@ class EndpointForm(PreviewedForm):
 
     def describe_target(self, picture: ViewModel) -> tuple[Line, ...]:
         """Describe the endpoint's current state, and any override that this one would replace."""
-        lb, id_ = self.key
+        lb, name = self.key
         if (row := picture.find(self.key)) is None:
             return ()
+        if row.id != row.endpoint:
+            name = f"{record_value(row.address)} ({row.endpoint})"
         tone = {"up": "ok", "down": "bad"}.get(row.state, "warn")
         state: Line = [
-            (sanitize(id_), "bold"),
+            (sanitize(name), "bold"),
             (f" of {sanitize(lb)}, now ", ""),
             (row.state, tone),
             (f", {picture.dns_state(lb, row)}", ""),
