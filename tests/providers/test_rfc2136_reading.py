@@ -8,11 +8,12 @@ import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.records import RRsetKey
+from dnslb.model.wildcards import Wildcard
 from dnslb.providers.bind.connections import QUERIES_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.provider import TRANSFER_NAMES_MIN, Rfc2136Provider
 from dnslb.providers.bind.reader import PrimaryZoneReader
-from tests.providers.rfc2136_stage import TOKEN, a, change, fence_of, plan
+from tests.providers.rfc2136_stage import TOKEN, a, change, fence_of, plan, provider_on
 from tests.system.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed
 
 ZONE = "example.org"
@@ -156,6 +157,73 @@ async def test_frozen_zone_can_still_be_read(named: StartNamed) -> None:
     reading = await provider.read(ZONE, frozenset({WWW}))
     await provider.aclose()
     assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
+
+
+WILD = """\
+@ A 192.0.2.66
+same A 192.0.2.66
+both A 192.0.2.66
+*.both A 192.0.2.66
+host.ent A 192.0.2.2
+old A 192.0.2.66
+mail MX 10 www
+real.alias CNAME elsewhere.example.net.
+*.mx MX 10 www
+*.loop CNAME gone.loop
+* TXT "not a marker"
+"""
+WILD_NAMES = frozenset(
+    f"{label}.{ZONE}"
+    for label in (
+        *("www", "same", "both", "ent", "old", "mail", "real.alias", "*", "*.both", "a.old"),
+        *("ghost", "a.b.ghost", "*.ghost", "x.both", "x.www", "x.alias", "x.mx", "a.cut"),
+    )
+) | {ZONE}
+
+
+@pytest.mark.parametrize("refusal", ["frozen", "static", "other key"])
+@pytest.mark.parametrize("transfer", [False, True])
+async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
+    named: StartNamed, refusal: str, transfer: bool
+) -> None:
+    options = {"frozen": POLICY, "static": "", "other key": "allow-update { 192.0.2.9; };"}
+    servers = [named(NamedZone(ZONE, RECORDS + WILD, one)) for one in (POLICY, options[refusal])]
+    if refusal == "frozen":
+        servers[1].rndc("freeze", ZONE)
+    assert len(WILD_NAMES) >= TRANSFER_NAMES_MIN
+    async with provider_on(servers[0]) as accepting, provider_on(servers[1]) as refusing:
+        for names in [WILD_NAMES] if transfer else [frozenset({one}) for one in WILD_NAMES]:
+            expected, found = await accepting.read(ZONE, names), await refusing.read(ZONE, names)
+            assert (found.rrsets, found.cnames) == (expected.rrsets, expected.cnames)
+            assert (found.wildcards, found.hidden) == (expected.wildcards, expected.hidden)
+        assert await fence_of(refusing).read(ZONE) is None
+
+
+async def test_frozen_zone_tells_a_wildcard_from_an_identical_record(named: StartNamed) -> None:
+    server, same = named(NamedZone(ZONE, RECORDS + WILD)), f"same.{ZONE}"
+    server.rndc("freeze", ZONE)
+    async with provider_on(server) as provider:
+        reading = await provider.read(ZONE, frozenset({same, GHOST}))
+    assert set(reading.rrsets) == {RRsetKey(same, "A")}
+    assert reading.wildcards == {GHOST: Wildcard(f"*.{ZONE}", ("A", "AAAA", "TXT"))}
+
+
+async def test_frozen_zone_still_shows_cname_conflicts(named: StartNamed) -> None:
+    server, mail = named(NamedZone(ZONE, RECORDS + WILD)), f"mail.{ZONE}"
+    server.rndc("freeze", ZONE)
+    names = frozenset({mail, GHOST, f"real.alias.{ZONE}"})
+    keys = frozenset(RRsetKey(name, "CNAME") for name in names)
+    async with provider_on(server) as provider:
+        reading = await provider.read(ZONE, names, configured=keys)
+    assert {key.name for key, one in reading.blockers.items() if one.is_conflict} == {mail}
+
+
+async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(named: StartNamed) -> None:
+    server = named(NamedZone(ZONE, RECORDS))
+    server.rndc("freeze", ZONE)
+    async with provider_on(server) as provider:
+        with pytest.raises(ProviderTemporary, match="cannot tell whether"):
+            await provider.read(ZONE, frozenset({".".join(["a" * 59] * 4 + [ZONE])}))
 
 
 async def test_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None:

@@ -36,8 +36,13 @@ async def find_cname_conflicts(
     for start in range(0, len(unchecked), NAMES_AT_ONCE):
         part = unchecked[start : start + NAMES_AT_ONCE]
         absent = [one for name in part for one in _other_records_absent(name, observed)]
-        for failed in await reader.failed_prerequisites(zone, absent):
-            present.setdefault(failed.name, set()).add(failed.rtype)
+        failed = await reader.failed_prerequisites(zone, absent)
+        if failed is None:
+            # The server refuses updates, as for a frozen zone. Queries find the common types.
+            queried = await reader.read_records(zone, dict.fromkeys(part, _COMMON_TYPES))
+            failed = [Prerequisite(*key) for key in queried.found if queried.records(*key).rdatas]
+        for one in failed:
+            present.setdefault(one.name, set()).add(one.rtype)
     for name, rtypes in present.items():
         if conflict := cname_conflict(name, zone, rtypes - {"ANY"} or {"other"}):
             conflicts[name] = conflict

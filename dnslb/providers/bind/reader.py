@@ -24,6 +24,7 @@ from dnslb.net.dns.wire import (
     AUTHORITATIVE,
     CNAME,
     DNAME,
+    NAME_BYTES_MAX,
     NS,
     RTYPES,
     SOA,
@@ -228,6 +229,11 @@ An inline-signed zone lags by milliseconds.
 """
 T = TypeVar("T")
 _SILENT = (dns.rcode.REFUSED, dns.rcode.NOTIMP, dns.rcode.NOTAUTH)
+_PROBE_PREFIX = "x.*."
+"""Makes a name that no wildcard matches if the name after this prefix exists (RFC 4592 3.3.1).
+
+Even that name's own wildcard does not match, because a wildcard does not cover its subdomains.
+"""
 
 
 Rtypes = Mapping[str, tuple[str, ...]]
@@ -240,6 +246,8 @@ class ObservedRecords:
 
     rtypes: Rtypes
     found: dict[tuple[str, str], QueryResult] = field(default_factory=dict)
+    is_transferred: bool = False
+    """Whether all results come from a zone transfer, so that none can come from a wildcard."""
 
     def other_zone_message(self, name: str) -> str:
         """Return the message if ``name`` belongs to another zone, or "" if it is in this one."""
@@ -291,8 +299,8 @@ class PrimaryZoneReader:
     """Reads records from the primary server with non-recursive queries.
 
     All results are sent back to the primary as the prerequisites of a no-op update, and names whose
-    prerequisites fail are read again. This confirms absent records too. A server that refuses such
-    updates confirms nothing, but it will not let us write either.
+    prerequisites fail are read again. This confirms absent records too. If the server refuses such
+    updates, as for a frozen zone, further queries show which results came from a wildcard.
     """
 
     def __init__(self, link: DnsServerClient) -> None:
@@ -333,6 +341,8 @@ class PrimaryZoneReader:
         suspects: Collection[str] = observed.rtypes
         for pause_s in PAUSES_S:
             false = await self._all_failed_prerequisites(zone, observed, suspects)
+            if false is None:
+                await self._drop_wildcard_answers(zone, observed)
             if not false:
                 return
             again = [
@@ -367,9 +377,53 @@ class PrimaryZoneReader:
             raise update_error(self._link.server, zone, rcode, marked=False)
         return True
 
+    async def find_synthesized(self, zone: str, names: Collection[str]) -> set[str]:
+        """Return those of ``names`` that a wildcard answers for, using only queries.
+
+        This is the fallback for a server that refuses to evaluate prerequisites. Raises
+        `ProviderError` if the result cannot be determined.
+        """
+        siblings = {name: f"*.{_parent(name)}" for name in names if name != zone}
+        wildcards = await self.find_answered(zone, set(siblings.values()))
+        probes = {_PROBE_PREFIX + name: name for name, one in siblings.items() if one in wildcards}
+        for name in probes.values():
+            if len(encode_name(name)) + len(_PROBE_PREFIX) > NAME_BYTES_MAX:
+                raise ProviderTemporary(
+                    f"cannot tell whether {name} exists or a wildcard answers for it, because the "
+                    f"server {self._link.server} refuses updates of {zone}; if the zone is frozen, "
+                    f"run 'rndc thaw {zone}'"
+                )
+        return {probes[one] for one in await self.find_answered(zone, probes)}
+
+    async def find_answered(self, zone: str, names: Iterable[str]) -> set[str]:
+        """Return those of ``names`` that exist in ``zone`` or match one of its wildcards."""
+        waiting, answered = iter(names), set[str]()
+        while part := list(islice(waiting, PIPELINE_MAX)):
+            # The server does not follow an alias for a CNAME query, so NXDOMAIN is about the name.
+            answers = await self._link.query_all([partial(query, name, "CNAME") for name in part])
+            for name, answer in zip(part, answers, strict=True):
+                found = interpret_response(self._link.server, zone, name, "CNAME", answer)
+                is_outside = found.elsewhere or _is_below_dname(answer, encode_name(name))
+                if answer.rcode == dns.rcode.NOERROR and not is_outside:
+                    answered.add(name)
+        return answered
+
+    async def _drop_wildcard_answers(self, zone: str, observed: ObservedRecords) -> None:
+        """Discard the query results that came from a wildcard, without using an update."""
+        if observed.is_transferred:
+            return
+        answered = {
+            name
+            async for (name, _), found in with_checkpoints(observed.found.items())
+            if found.records.rdatas or found.alias.rdatas
+        }
+        for name in await self.find_synthesized(zone, answered):
+            observed.replace_result(name, "CNAME", QueryResult())
+
     async def _query_names(
         self, zone: str, observed: ObservedRecords, names: Iterable[str]
     ) -> None:
+        observed.is_transferred = False
         keys = [(name, rtype) for name in names for rtype in observed.rtypes[name]]
         if len(keys) <= PIPELINE_MAX:
             await self._query_batch(zone, observed, keys)
@@ -401,26 +455,34 @@ class PrimaryZoneReader:
 
     async def _all_failed_prerequisites(
         self, zone: str, observed: ObservedRecords, names: Iterable[str]
-    ) -> list[Prerequisite]:
+    ) -> list[Prerequisite] | None:
         waiting, false = iter(names), list[Prerequisite]()
         while part := list(islice(waiting, NAMES_AT_ONCE)):
-            false += await self.failed_prerequisites(zone, observed.prerequisites(part))
+            failed = await self.failed_prerequisites(zone, observed.prerequisites(part))
+            if failed is None:
+                return None
+            false += failed
         return false
 
     async def failed_prerequisites(
         self, zone: str, prerequisites: list[Prerequisite]
-    ) -> list[Prerequisite]:
-        """Return the prerequisites that fail, found by bisection."""
+    ) -> list[Prerequisite] | None:
+        """Return the prerequisites that fail, found by bisection.
+
+        Returns None if the server refuses to evaluate them.
+        """
         try:
-            if not prerequisites or await self.prerequisites_hold(zone, prerequisites) is not False:
-                return []
+            hold = not prerequisites or await self.prerequisites_hold(zone, prerequisites)
+            if hold is not False:
+                return [] if hold else None
         except MessageTooLarge:
             pass
         if len(prerequisites) == 1:
             return prerequisites
         half = len(prerequisites) // 2
         first = await self.failed_prerequisites(zone, prerequisites[:half])
-        return first + await self.failed_prerequisites(zone, prerequisites[half:])
+        second = await self.failed_prerequisites(zone, prerequisites[half:])
+        return None if first is None or second is None else first + second
 
     async def _drop_if_synthesized(
         self, zone: str, prerequisite: Prerequisite, observed: ObservedRecords
@@ -634,7 +696,7 @@ async def _receive(
 async def _to_observed_records(
     link: DnsServerClient, reader: TransferReader, rtypes: Rtypes
 ) -> ObservedRecords:
-    kept, observed = reader.kept, ObservedRecords(rtypes)
+    kept, observed = reader.kept, ObservedRecords(rtypes, is_transferred=True)
     absent = QueryResult()
     async for name in with_checkpoints(rtypes):
         at_all = kept.aliases.get(name, absent)

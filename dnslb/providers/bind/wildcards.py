@@ -3,7 +3,8 @@
 A zone transfer may not be allowed, and a query response does not show whether it came from a
 wildcard. So dnslb also sends an update that changes nothing, whose prerequisites test whether the
 records exist in the zone. Records that a query returns but that do not exist must come from a
-wildcard. This leaves the rules for empty non-terminals to the server.
+wildcard. This leaves the rules for empty non-terminals to the server. If the server refuses the
+update, as for a frozen zone, `PrimaryZoneReader.find_synthesized` decides by queries instead.
 """
 
 from __future__ import annotations
@@ -64,9 +65,12 @@ class WildcardFinder:
         """Return those of ``names`` that have records of any type, found by bisection."""
         if len(names) <= NAMES_AT_ONCE:
             unused = [Prerequisite(name, "ANY") for name in names]
-            # If the server does not evaluate the prerequisites, treat the names as unused. That is
-            # harmless, because such a server would refuse our updates too.
-            if not names or await self._reader.prerequisites_hold(self._zone, unused) is not False:
+            are_unused = not names or await self._reader.prerequisites_hold(self._zone, unused)
+            if are_unused is None:
+                # This includes empty non-terminals, which `find` ignores: they have no records.
+                answered = await self._reader.find_answered(self._zone, names)
+                return answered - await self._reader.find_synthesized(self._zone, answered)
+            if are_unused:
                 return set()
             if len(names) == 1:
                 return set(names)
