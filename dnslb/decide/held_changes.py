@@ -116,10 +116,11 @@ def held_for_wildcard(
     key, ttl = different[0].key, different[0].ttl
     name, wanted = plain_name(key.name), [value for d in different for value in d.wanted]
     branch = wildcard.branch(name)
-    others = "its subdomains" if branch == name else f"{branch} and all names below it"
+    others = f"names below {name}" if branch == name else f"{branch} and other names below it"
     sentence = (
         f"{key.name} is currently answered by the wildcard {wildcard.owner}; its own record "
-        f"({explanations.join_limited(wanted)}) would override the wildcard, also for {others}"
+        f"({explanations.join_limited(wanted)}) would override the wildcard, and {others} would "
+        "stop resolving"
     )
     if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
         sentence += f". The name would lose its {', '.join(lost)} records"

@@ -181,8 +181,8 @@ class ConvergenceSuite:
         (row,) = [row for row in driven.world.status.attention if row.kind == "held-wildcard"]
         assert row.sentence == (
             f"{served} is currently answered by the wildcard *.wild.{ZONE}; its own record ({A}) "
-            f"would override the wildcard, also for b.wild.{ZONE} and all names below it. The "
-            "name would lose its AAAA records"
+            f"would override the wildcard, and b.wild.{ZONE} and other names below it would stop "
+            "resolving. The name would lose its AAAA records"
         )
         assert driven.world.command("approve", row.subject).ok
         await driven.answer()

@@ -34,7 +34,8 @@ def test_one_approval_publishes_both_address_families() -> None:
     (row,) = world.status.attention
     assert (row.kind, world.records) == ("held-wildcard", {})
     assert row.sentence.endswith(
-        "override the wildcard, also for its subdomains. The name would lose its MX records"
+        f"override the wildcard, and names below {SHOP} would stop resolving. The name would lose "
+        "its MX records"
     )
     assert world.command("approve", row.subject).ok
     assert (world.dns(SHOP), world.dns(SHOP, "AAAA")) == ((A,), (V6,))
