@@ -109,17 +109,29 @@ def client_impact_lines(
 
 
 def _record_problem(picture: ViewModel) -> str:
-    """Describe the names without addresses, or else one with an unchecked address; "" if none."""
+    """Describe names with no address, an unchecked address or only a wildcard; "" if none."""
     if picture.status["provider"] is None:
         return ""
-    if empty := [name for name, one in picture.lbs.items() if one.head["published"] == []]:
-        who = f"{sanitize(empty[0])} has" if len(empty) == 1 else f"{len(empty):,} names have"
-        return f"{who} no addresses in DNS"
+    empty = {name for name, one in picture.lbs.items() if one.head["published"] == []}
+    covered = empty.intersection(
+        change["name"]
+        for row in picture.status["attention"]
+        if row["kind"] == "held-wildcard"
+        for change in picture.held_changes_of_alert(row)
+    )
+    # A wildcard may answer for these too: the API shows one only while a change awaits approval.
+    if bare := empty - covered:
+        if len(bare) == 1:
+            return f"{sanitize(min(bare))} has no addresses of its own in DNS"
+        return f"{len(bare):,} names have no addresses of their own in DNS"
     for name, one in picture.lbs.items():
         unwanted = set(one.head["published"] or ()).difference(one.head["desired"])
         if unwanted and (unchecked := unwanted.difference(row.address for row in one.rows)):
             address = record_value(min(unchecked))
             return f"unknown: {sanitize(name)} points to {address}, which is not health-checked"
+    if covered:
+        who = f"{sanitize(min(covered))} is" if len(covered) == 1 else f"{len(covered):,} names are"
+        return f"{who} still answered by a wildcard"
     return ""
 
 
