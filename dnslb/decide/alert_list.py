@@ -101,6 +101,7 @@ class AlertList:
             rows += planned
         rows += self._readiness_alerts.alerts(name, zone, settings)
         self._zones.put(name, rows)
+        self._outage_grouper.put_served(name, () if zone is None else zone.answered)
 
     def update(
         self,

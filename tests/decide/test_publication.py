@@ -406,3 +406,23 @@ def test_published_loopback_address_raises_a_warning() -> None:
     assert row.severity == "warning"
     assert "127.0.0.1" in row.sentence
     assert "address = " in row.next
+
+
+def test_outage_does_not_claim_a_withdrawal_while_a_name_server_returns_the_address() -> None:
+    world = World(settings(balancer(WWW, A, B), unverified=None)).start()
+    world.vote_all("up")
+    world.wait(5)
+    world.vote_all({B: "down"})
+    world.wait(5)
+
+    def outage(*served: str) -> str:
+        answered = ((KEY, served),) if served else ()
+        world.feed(PublicationChecked(VerificationReport(ZONE, answered=answered)))
+        return next(row.sentence for row in world.status.attention if row.kind == "outage")
+
+    assert outage(A, B) == (
+        f"{B} in {WWW} failed but is still in DNS, because a name server returns outdated records; "
+        "1 of 2 endpoints healthy"
+    )
+    assert "failed and was withdrawn from DNS" in outage()
+    assert "failed and was withdrawn from DNS" in outage(A, "192.0.2.9")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from bisect import bisect, insort
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from heapq import nsmallest
 from itertools import chain, count, islice
@@ -21,6 +21,7 @@ from dnslb.decide import explanations
 from dnslb.decide.alerts.wording import published_suffix
 from dnslb.decide.held_changes import HeldChange
 from dnslb.model.decision_settings import Settings
+from dnslb.model.records import RRsetKey
 from dnslb.model.status import (
     MORE,
     NO_FACTS,
@@ -51,13 +52,14 @@ _FLAP_LOOKUP_ENDPOINTS_MAX = 100
 _first = attrgetter("first_mono")
 
 DnsStatus = Literal[
-    "withdrawn", "published", "all-down", "min-published", "recovery", "absent", "unknown"
+    "withdrawn", "published", "served", "all-down", "min-published", "recovery", "absent", "unknown"
 ]
 """What happened in DNS to a failed address.
 
 "absent" means that it was not published when it failed. "unknown" means that the name's records
 have not been read. An address that dnslb keeps in DNS on purpose has the reason as its status
-instead of "published".
+instead of "published". "served" means that the provider no longer has the address, but a name
+server is known to return it.
 """
 _KEPT_BY_RULE: Mapping[str, DnsStatus] = {
     "keep": "all-down",
@@ -67,6 +69,7 @@ _KEPT_BY_RULE: Mapping[str, DnsStatus] = {
 }
 _WHY_PUBLISHED: Mapping[str, str] = {
     "published": "",
+    "served": ", because a name server returns outdated records",
     "all-down": " as a last resort",
     "min-published": " to satisfy min-published",
     "recovery": " to spread the load after a total outage",
@@ -187,6 +190,20 @@ class OutageGrouper:
         self._outages: list[_Outage] = []
         """The current outages, sorted by the time of their first failure."""
         self._subjects: set[str] = set()
+        self._served: dict[str, dict[str, set[str]]] = {}
+        """By zone and name, the addresses that name servers return while one of them lags."""
+
+    def put_served(self, zone: str, answered: Iterable[tuple[RRsetKey, Iterable[str]]]) -> None:
+        """Record what a zone's name servers return for the RRsets on which one of them lags."""
+        before = self._served.pop(zone, {})
+        served: dict[str, set[str]] = {}
+        for key, addresses in answered:
+            served.setdefault(key.name, set()).update(addresses)
+        if served:
+            self._served[zone] = served
+        for name in before | served:
+            if name in self._failed_addresses and before.get(name) != served.get(name):
+                self._regroup(name, self._views[name])
 
     def put(self, name: str, view: LoadBalancerView | None) -> None:
         """Update the failed addresses of a load balancer, or remove it if ``view`` is None."""
@@ -195,11 +212,16 @@ class OutageGrouper:
             self._views[name] = view
         if _change_key(before) == _change_key(view):
             return
-        self.revision += 1
         self._endpoint_count += (0 if view is None else view.total) - (
             0 if before is None else before.total
         )
+        self._regroup(name, view)
+
+    def _regroup(self, name: str, view: LoadBalancerView | None) -> None:
+        """Assign a load balancer's failed addresses to outages, each with its DNS status."""
+        self.revision += 1
         deaths = () if view is None else view.deaths
+        served = () if view is None else self._served.get(view.zone or "", {}).get(name, ())
         known = self._failed_addresses.pop(name, {})
         dead: dict[str, _FailedAddress] = {}
         losses: dict[_Outage, list[_AddressStatus]] = {}
@@ -210,7 +232,7 @@ class OutageGrouper:
             else:
                 outage, was_published = self._find_or_create_outage(name, death), death.published
             dead[death.address] = _FailedAddress(outage, was_published, death.endpoints)
-            fate = _dns_status(death, view, was_published=was_published)
+            fate = _dns_status(death, view, served, was_published=was_published)
             loss = _AddressStatus(fate, death.site, death.address, death.endpoints)
             losses.setdefault(outage, []).append(loss)
         if dead:
@@ -573,11 +595,17 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
 
 
 def _dns_status(
-    death: DownAddress, view: LoadBalancerView | None, *, was_published: bool
+    death: DownAddress,
+    view: LoadBalancerView | None,
+    served: Container[str],
+    *,
+    was_published: bool,
 ) -> DnsStatus:
     if view is None or view.published is None:
         return "unknown"
     if not death.published:
+        if death.address in served:
+            return "served"
         return "withdrawn" if was_published else "absent"
     if view.rule in _KEPT_BY_RULE and death.address in view.desired:
         return _KEPT_BY_RULE[view.rule]
@@ -607,6 +635,7 @@ def _describe_status_of_some(status: str, endpoints: int, limit: str, cause: str
         "held": f"{explanations.plural(endpoints, 'withdrawal')} {is_} held for approval{limit}",
         "rejected": f"{explanations.plural(endpoints, 'withdrawal')} {was} rejected by an operator",
         "published": f"{endpoints} {is_} still in DNS{cause}",
+        "served": f"{endpoints} {is_} still returned by a name server",
         "absent": f"{endpoints} {is_} not in DNS",
         "unknown": f"{endpoints} may be in DNS (records not read yet)",
     }.get(status) or f"{endpoints} {is_} kept in DNS{_WHY_PUBLISHED[status]}"
