@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dnslb.decide.desired import (
+    HOW_SPARE_IS_PUBLISHED,
     AddressCandidate,
     AddressHistory,
     DesiredAddresses,
@@ -45,7 +46,8 @@ def choose_target(
     elif len(healthy) > 1:
         why = f"has the best priority ({best.priority}) of the available targets"
     elif best.spare:
-        why = "is published as a last resort, because no other target is available"
+        how = HOW_SPARE_IS_PUBLISHED[best.spare]
+        why = f"is published {how}, because no other target is available"
     return DesiredAddresses((best.address,), "verdict", f"{head}; {target} {why}")
 
 

@@ -110,6 +110,7 @@ def test_recovered_endpoint_is_published_without_approval_if_no_other_is_healthy
     world.vote_all({B: "down"})
     world.wait(5)
     assert world.dns(WWW) == (A,)
+    assert any(f"{A} is published without failback approval" in text for _, text in world.log)
     world.vote_all({B: "up"})
     world.wait(5)
     assert world.dns(WWW) == (A,), "now it is the other one that came back"
