@@ -167,6 +167,8 @@ class ProviderError(DnslbError):
 
     silent_server = ""
     """Host and port of the DNS server, if the cause is that it does not respond."""
+    next_step = ""
+    """The next step for the zone's alert, if the message does not contain the fix."""
 
 
 class ProviderTemporary(ProviderError):

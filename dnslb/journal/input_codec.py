@@ -11,7 +11,7 @@ import logging
 import math
 import re
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import replace
+from dataclasses import fields, replace
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
@@ -186,10 +186,15 @@ def _grouped(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[R
     return list(groups.items())
 
 
+def _plain(failure: Failure) -> Failure:
+    """Return a failure without the fields of a subclass, which are not journaled."""
+    return Failure(*(getattr(failure, one.name) for one in fields(Failure)))
+
+
 def _encode_event(event: Event) -> tuple[str, object]:
     match event:
         case ZoneRead(ReadOutcome(zone, Failure() as failure)):
-            return "read", _StoredZoneRead(zone, failure=failure)
+            return "read", _StoredZoneRead(zone, failure=_plain(failure))
         case ZoneRead(ReadOutcome(zone, ZoneReading() as reading)):
             return "read", _StoredZoneRead(
                 zone,
@@ -208,7 +213,9 @@ def _encode_event(event: Event) -> tuple[str, object]:
                 attributes=list(reading.attributes.items()),
             )
         case WriteEnded(WriteOutcome(plan, Failure() as failure, took_s)):
-            return "written", _StoredWriteResult(plan.zone, plan.id, took_s, failure=failure)
+            return "written", _StoredWriteResult(
+                plan.zone, plan.id, took_s, failure=_plain(failure)
+            )
         case WriteEnded(WriteOutcome(plan, WriteReceipt() as receipt, took_s)):
             return "written", _StoredWriteResult(
                 plan.zone,

@@ -291,6 +291,13 @@ class Failure:
 
 
 @dataclass(frozen=True, slots=True)
+class AdvisedFailure(Failure):
+    """A failure with its own next step, which only words an alert and is not journaled."""
+
+    next_step: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class WriteOutcome:
     plan: Plan
     result: WriteReceipt | Failure

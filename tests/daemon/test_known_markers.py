@@ -81,8 +81,10 @@ async def test_marker_that_is_not_from_a_lost_cluster_of_ours_is_taken(
 async def test_marker_with_unknown_epoch_is_not_taken(epoch: int) -> None:
     held = FencingToken("owner", epoch, 9, "n0")
     marker, memory = Marker(held), Memory()
-    with pytest.raises(ProviderRefusal, match="If this member lost its data"):
+    with pytest.raises(ProviderRefusal, match="another installation with the same") as refusal:
         await EpochCheckingFence(marker, memory, new_epoch=False).take("z", OURS)
+    assert "dnslb fence reset z " in refusal.value.next_step
+    assert "If this member lost its data" in refusal.value.next_step
     assert marker.held == held
     assert memory.zones == set()
 

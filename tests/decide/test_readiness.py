@@ -12,7 +12,15 @@ from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, WriteEnded
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.readiness import Blocker
-from dnslb.model.records import Capabilities, Failure, Plan, RRsetKey, WriteOutcome, ZoneReading
+from dnslb.model.records import (
+    AdvisedFailure,
+    Capabilities,
+    Failure,
+    Plan,
+    RRsetKey,
+    WriteOutcome,
+    ZoneReading,
+)
 from tests.decide.world import World, balancer, settings
 
 NAMES = [f"w{i:02}.example.org" for i in range(20)]
@@ -299,3 +307,11 @@ def test_refused_write_of_a_blocked_name_is_grouped_under_its_readiness_alert() 
     (row,) = [row for row in rows if row.kind == "zone-error"]
     assert row.part_of == NAMES[3]
     assert row.next.startswith("fix the cause, then run dnslbctl sync")
+
+
+def test_zone_error_has_the_next_step_that_came_with_the_refusal() -> None:
+    world = started({})
+    world.fail_write.append(AdvisedFailure("refused", "it is taken", next_step="stop the other"))
+    world.vote_all({pair(3)[0]: "down"})
+    world.wait(5)
+    assert [r.next for r in world.status.attention if r.kind == "zone-error"] == ["stop the other"]

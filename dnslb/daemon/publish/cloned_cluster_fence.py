@@ -114,14 +114,17 @@ class EpochCheckingFence:
             return
         if held.epoch in (token.epoch, NOBODYS_EPOCH):
             return
-        raise ProviderRefusal(
+        refusal = ProviderRefusal(
             f"another installation with the same owner id {held.owner_id!r} holds the ownership "
-            f"marker (epoch {held.epoch}, not {token.epoch}), so dnslb does not update {zone}. If "
-            "this cluster replaces that installation, stop the old one and run "
-            f"'dnslb fence reset {zone} --config FILE'. If this member lost its data and "
-            "bootstrapped by mistake, move its state directory away and start it without "
-            "--raft-bootstrap"
+            f"marker, so dnslb does not update {zone}"
         )
+        refusal.next_step = (
+            "if this cluster replaces that installation, stop the old one, run "
+            f"'dnslb fence reset {zone} --config FILE' with this daemon's flags, then run dnslbctl "
+            "sync. If this member lost its data, move its state directory away and start it "
+            "without --raft-bootstrap"
+        )
+        raise refusal
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         await self._fence.reset(zone, only=only)

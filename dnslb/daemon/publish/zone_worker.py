@@ -40,6 +40,7 @@ from dnslb.model.lease import FencingToken, Lease, Takeover
 from dnslb.model.names import plain_name, qualify_if_known
 from dnslb.model.operator_commands import Pause, covering_scopes
 from dnslb.model.records import (
+    AdvisedFailure,
     Failure,
     FailureKind,
     Plan,
@@ -318,9 +319,8 @@ class WorkerContext:
         kind: FailureKind = next((k for t, k in _KINDS if isinstance(error, t)), "temporary")
         retry_after_s = error.retry_after_s if isinstance(error, ProviderTemporary) else None
         refused_s_max = self.provider.capabilities.refused_s_max
-        return Failure(
-            kind, str(error), retry_after_s, self.jitter(), refused_s_max, error.silent_server
-        )
+        known = (kind, str(error), retry_after_s, self.jitter(), refused_s_max, error.silent_server)
+        return AdvisedFailure(*known, error.next_step) if error.next_step else Failure(*known)
 
 
 class ZoneWorker:

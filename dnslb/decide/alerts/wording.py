@@ -424,7 +424,9 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
 
 
 def _retry_step(trouble: FailureStreak, *, shows_count: bool = False) -> str:
-    """Return the next step for a provider failure, whose own text gives the cause and the fix."""
+    """Return the next step for a provider failure, whose own text usually gives the fix."""
+    if trouble.next_step:
+        return trouble.next_step
     count = f" (failed {trouble.failures} times)" if shows_count and trouble.failures > 1 else ""
     if trouble.is_refusal:
         return (

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from dnslb.decide.explanations import plural
 from dnslb.model.current_time import Now
 from dnslb.model.readiness import Blocker
-from dnslb.model.records import Change, Failure, RRsetKey
+from dnslb.model.records import AdvisedFailure, Change, Failure, RRsetKey
 
 _BACKOFF_S = 0.5
 BACKOFF_S_MAX = 45.0
@@ -65,6 +65,8 @@ class FailureStreak:
     """Whether the last failure was a refusal, which retrying alone will not fix."""
     silent_server: str = ""
     """The DNS server that did not respond the last time, if that was the cause."""
+    next_step: str = ""
+    """The next step that came with the last failure, if any."""
 
 
 def add_failure(before: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
@@ -79,6 +81,7 @@ def add_failure(before: FailureStreak | None, failure: Failure, now: Now) -> Fai
         now.wall,
         failure.kind == "refused",
         failure.silent_server,
+        failure.next_step if isinstance(failure, AdvisedFailure) else "",
     )
 
 
