@@ -92,7 +92,7 @@ TITLES: Mapping[str, str] = {
     "raft-copy": "cloned member",
     "raft-no-leader": "no leader",
     "raft-no-reserve": "no failure tolerance",
-    "raft-refused": "connection rejected",
+    "raft-refused": "connection failed",
     "raft-removed": "member removed",
     "raft-silent": "member unreachable",
     "raft-slow": "unstable leadership",
@@ -180,7 +180,7 @@ def outage_subject(subject: str, severity: str, names: Sequence[str]) -> str:
         return address
     # The alert may mention only the first few of many names, so their number is not known.
     listed = " and ".join(names) if len(names) <= _NAMES_MAX else f"{names[0]} and other names"
-    return listed if severity == "critical" else f"{address} in {listed}"
+    return listed if severity == "critical" or not address else f"{address} in {listed}"
 
 
 def alert_label(kind: str, severity: str, shown_subject: str) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Container, Mapping
 import trio
 
 from dnslb.api.alert_titles import alert_title, has_change_id
-from dnslb.daemon.alert_labels import label_of
+from dnslb.daemon.alert_labels import label_of, with_shown_subject
 from dnslb.daemon.alert_log_fields import AlertSubjects
 from dnslb.daemon.alert_log_resolution import find_successor, missing_evidence, why_still_true
 from dnslb.daemon.alert_log_throttle import (
@@ -67,6 +67,8 @@ class AlertLog:
         self._status: Status | None = None
         self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
         """The load balancer and addresses of each firing alert, for the line that resolves it."""
+        self._logged: dict[AlertKey, StatusAlert] = {}
+        """Each firing alert as it was last logged, for the label in the line that resolves it."""
         self._last_seen_with: dict[AlertKey, Container[AlertKey]] = {}
         """For each firing alert, the alerts of the last status that listed it."""
         self._lease_lost_mono = -math.inf
@@ -102,8 +104,9 @@ class AlertLog:
             key = (line.alert.kind, line.alert.subject)
             if line.transition == "resolved":
                 about, older = self._fields_by_alert.pop(key), self._last_seen_with.pop(key)
-                self._log_ended(line.alert, about, older, status)
+                self._log_ended(self._logged.pop(key), about, older, status)
             else:
+                self._logged[key] = with_shown_subject(line.alert, status)
                 self._fields_by_alert[key] = subjects.fields(line.alert)
                 _log_active(line, self._fields_by_alert[key])
         active = {(row.kind, row.subject) for row in status.attention}
@@ -123,6 +126,7 @@ class AlertLog:
         lb = about.get("lb")
         label = label_of(alert, lb)
         if (successor := find_successor(alert, lb, older, status)) is not None:
+            successor = with_shown_subject(successor, status)
             text = f"alert replaced: {_describe_replacement(alert, lb, successor)}"
         elif why := self._why_not_evaluated(alert, about, status) or why_still_true(
             alert, about, status

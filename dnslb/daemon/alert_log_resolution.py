@@ -82,6 +82,8 @@ def _missing_health(alert: StatusAlert, about: Mapping[str, str], status: Status
     for view in _views_of(alert, about, status):
         if view.frozen is not None:
             return f"dnslb is not updating {view.name}"
+        if alert.kind == "all-down" and view.unserved and view.living:
+            continue  # Its state is unknown only because DNS does not serve its records.
         if alert.kind != OUTAGE and view.state == "unknown":
             return f"the health of {view.name} is unknown"
         for one in view.endpoints if view.state != "healthy" else ():
@@ -105,6 +107,9 @@ def why_still_true(alert: StatusAlert, about: Mapping[str, str], status: Status)
     """Explain why an alert has ended although its text is still true, or return None."""
     if alert.kind.startswith("held-") and alert.subject in status.operator.dropped:
         return "the change was rejected"
+    is_configured = "lb" not in about or about["lb"] in status.loadbalancers
+    if alert.kind == "dropped" and alert.subject in status.operator.dropped and is_configured:
+        return "the change is not needed at the moment"
     view = status.loadbalancers.get(alert.subject) if alert.kind == "loopback-published" else None
     if view and any(one.endpoint.address in LOCAL_ONLY_ADDRESSES for one in view.endpoints):
         return "the address is still configured, but is not in use now"

@@ -65,6 +65,8 @@ class AlertFacts(NamedTuple):
 
     It is never parsed, only compared to link alerts that have the same cause.
     """
+    shown_subject: str = ""
+    """What an outage alert's label names; only the log and the notifier set it, for their use."""
 
 
 NO_FACTS = AlertFacts()

@@ -16,6 +16,7 @@ from dnslb.daemon.alert_log import AlertLog
 from dnslb.daemon.alert_log_throttle import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
 from dnslb.daemon.event_log import EventLog
 from dnslb.daemon.logs import set_up_logging
+from dnslb.daemon.notify.incidents import IncidentLog, problems_in
 from dnslb.decide.alert_list import AlertList
 from dnslb.decide.change_status_tracker import ChangeHistory
 from dnslb.decide.controller import Controller
@@ -28,7 +29,9 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.status import (
     AlertFacts,
     ChangeView,
+    DownAddress,
     LoadBalancerState,
+    LoadBalancerView,
     LogEntry,
     Severity,
     StatusAlert,
@@ -36,7 +39,7 @@ from dnslb.model.status import (
 )
 from tests.doubles.operations import ep, lb
 
-WWW = "www.example.org"
+WWW, API = "www.example.org", "api.example.org"
 
 
 def alert(
@@ -98,6 +101,62 @@ def test_resolved_line_has_the_title_and_subject_instead_of_the_text() -> None:
     assert brief(bench.show()) == [f"info alert resolved: outage ({WWW})"]
 
 
+def failing(name: str, state: LoadBalancerState, *addresses: str) -> LoadBalancerView:
+    deaths = tuple(DownAddress(address, "", 1, 0.0, False) for address in addresses)
+    return lb(name, state=state, deaths=deaths)
+
+
+@pytest.mark.parametrize(
+    ("in_www", "in_api", "shown"),
+    [
+        (["192.0.2.1"], ["192.0.2.1"], f"192.0.2.1 in {API} and {WWW}"),
+        (["192.0.2.1", "192.0.2.2"], ["192.0.2.1", "192.0.2.2"], f"192.0.2.2 in {API} and {WWW}"),
+        (["192.0.2.2"], ["192.0.2.1"], f"{API} and {WWW}"),
+    ],
+)
+def test_resolved_line_names_only_an_address_that_failed_in_all_its_names(
+    in_www: list[str], in_api: list[str], shown: str
+) -> None:
+    views = {WWW: failing(WWW, "degraded", *in_www), API: failing(API, "degraded", *in_api)}
+    bench = Bench(loadbalancers=views)
+    bench.show(alert("warning", "outage", "192.0.2.2")._replace(facts=AlertFacts(names=(API, WWW))))
+    bench.status = replace(bench.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
+    assert brief(bench.show()) == [f"info alert resolved: endpoint failure ({shown})"]
+
+
+def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
+    views = {WWW: failing(WWW, "down", "192.0.2.1"), API: failing(API, "degraded", "192.0.2.1")}
+    bench = Bench(loadbalancers=views)
+    outage = alert("critical", "outage", "192.0.2.1")._replace(facts=AlertFacts(names=(WWW, API)))
+    bench.show(outage)
+    rows = (outage, alert("critical", "all-down")._replace(part_of="192.0.2.1"))
+    incidents = IncidentLog((), Now(0, 0, 0))
+    incidents.update(problems_in(replace(bench.status, attention=rows)), Now(0, 0, 0))
+    message = incidents.next_message(Now(60, 60, 60))
+    assert message is not None
+    assert message.headline.label == f"outage ({WWW})"
+    bench.status = replace(bench.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
+    assert brief(bench.show()) == [f"info alert resolved: outage ({WWW})"]
+
+
+def test_recovery_of_a_name_that_dns_does_not_serve_resolves_its_alert() -> None:
+    view = lb(WWW, ep("http://192.0.2.1:80"), state="unknown", unserved=True)
+    bench = Bench(loadbalancers={WWW: view})
+    bench.show(alert("critical", "all-down"))
+    assert brief(bench.show()) == [f"info alert resolved: all endpoints down ({WWW})"]
+
+
+def test_alert_of_a_rejection_that_is_still_recorded_is_closed_not_resolved() -> None:
+    bench = Bench()
+    operator = replace(bench.status.operator, dropped={"c1": Approval("c1", "kim", 0.0)})
+    bench.status = replace(bench.status, operator=operator)
+    bench.show(alert("info", "dropped", "c1"))
+    bench.show(alert("info", "dropped", "c1"), after_s=INFO_S)
+    assert brief(bench.show()) == [
+        "info alert closed: change rejected (change c1); the change is not needed at the moment"
+    ]
+
+
 def test_resolved_line_reports_that_the_name_was_removed() -> None:
     bench = Bench(loadbalancers={WWW: lb(WWW, ep("http://192.0.2.1:80"))})
     bench.show(alert("critical", "all-down"))
@@ -128,7 +187,7 @@ def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
         (
             ("raft-refused", "m3"),
             ("raft-silent", "m3"),
-            "connection rejected (m3)|member unreachable",
+            "connection failed (m3)|member unreachable",
         ),
         (
             ("raft-no-reserve", "cluster"),

@@ -48,7 +48,7 @@ def test_outage_runs_the_notify_command(tmp_path: Path, heartbeat: tuple[str, li
         message = json.loads(heard.read_text())
         assert (message["state"], message["severity"]) == ("firing", "critical")
         assert message["problems"][0]["kind"] == "outage"
-        stage.wait(lambda: "notification sent: outage (" in stage.log)
+        stage.wait(lambda: "notification sent (firing): outage (" in stage.log)
         stage.wait(lambda: "/s3cret" in asked)
         assert "s3cret" not in stage.log
     finally:

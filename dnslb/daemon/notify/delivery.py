@@ -208,7 +208,8 @@ def _to_text(message: Notification) -> str:
         # No duration is given, because this is sent at least a minute after the alerts ended.
         label, others = message.headline
         label += f" and {plural(others, 'other alert')}" if others else ""
-        return f"resolved: {label}, which began at {format_time(message.incident.since_wall)}"
+        began = format_time(message.incident.since_wall)
+        return f"resolved: {label}; the incident began at {began}"
     lines = []
     for row in message.rows[:PROBLEMS_MAX]:
         lines += [f"{row.severity}: {row.sentence}", f"  next: {row.next}"]

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id
-from dnslb.daemon.alert_labels import label_of
+from dnslb.daemon.alert_labels import label_of, with_shown_subject
 from dnslb.decide.alerts.root_causes import root_causes_by_subject
 from dnslb.decide.explanations import plural
 from dnslb.model.current_time import Now
@@ -62,7 +62,7 @@ def problems_in(status: Status) -> dict[Key, StatusAlert]:
     differently. So each of the summarized alerts gets its own entry, with the text of the outage
     alert.
     """
-    causes = root_causes_by_subject(status.attention)
+    causes = root_causes_by_subject([with_shown_subject(row, status) for row in status.attention])
     rows = [row for row in status.attention if row.severity != "info" and row.kind != OUTAGE]
     held = {}
     if any(row.kind.startswith("held-") for row in rows):

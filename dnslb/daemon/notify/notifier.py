@@ -174,7 +174,7 @@ class AlertNotifier:
             self._alerts.clear(FAILED)
             incidents.delivered(message, self._clock.now())
             headline = message.headline
-            text = f"notification sent: {headline.label} is {message.state}{headline.with_others}"
+            text = f"notification sent ({message.state}): {headline.label}{headline.with_others}"
             self._note("notified", text, incident=message.incident.id)
             return
         self._failures, self._failed_last = self._failures + 1, incidents
