@@ -9,6 +9,7 @@ from dnslbctl import sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, STATES, override_target
 from dnslbctl.failover_times import still_cached
 from dnslbctl.output import addresses, count, record_value, sanitize, short_duration, time_left
+from dnslbctl.pages.alerts import describe_held
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
 from dnslbctl.pages.status import addresses_in_dns, describe_failed_addresses
@@ -146,8 +147,9 @@ def _names(picture: ViewModel) -> Line:
         )
         if number
     ]
-    if not odd and (held := {one["name"] for one in picture.changes if one["state"] == "held"}):
-        odd = [(f", {len(held):,} with an unapproved DNS change", "warn")]
+    if not odd and (held := [one for one in picture.changes if one["state"] == "held"]):
+        names = {one["name"] for one in held}
+        odd = [(f", {len(names):,} with {describe_held(picture.status, held)}", "warn")]
     return [
         (f"{counts['total']:,} total" if odd else f"{counts['total']:,}", "bold"),
         *(odd or [(", all healthy", "")]),

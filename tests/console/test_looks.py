@@ -40,7 +40,7 @@ def test_names_are_not_all_healthy_while_a_change_is_held(daemon: Daemon) -> Non
     daemon.shown.show(picture(www, changes=(change(state="held"),)))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("names       1 total, 1 with an unapproved DNS change")
+        await hands.until_shown("names       1 total, 1 with a change awaiting approval")
 
     drive(daemon.path, hand)
 
