@@ -143,7 +143,7 @@ def test_policy_without_a_marker_grant_is_an_error(
     (error,) = check.errors()
     assert f"add 'grant \"dnslb-key.\" name _dnslb.{ZONE}. TXT;'" in error
     assert check.errors("-bind-ownership=off") == []
-    assert re.search(rf"info +{ZONE}: has no ownership marker yet", check.text()[1])
+    assert re.search(rf"ok +{ZONE}: has no ownership marker yet; .* if it can", check.text()[1])
 
 
 def test_summary_counts_warnings_too(tmp_path: Path, capsys: Captured, ground: Ground) -> None:

@@ -248,7 +248,7 @@ async def check_marker_owner(fence: Fence, zone: str, owner_id: str | None) -> P
         return ProviderFinding("error", zone, str(error))
     if held is None:
         sentence = "has no ownership marker yet; dnslb creates one if it can write to the zone"
-        return ProviderFinding("info", zone, sentence)
+        return ProviderFinding("ok", zone, sentence)
     if held.owner_id == owner_id:
         sentence = f"the ownership marker is ours (epoch {held.epoch}, term {held.term})"
         return ProviderFinding("ok", zone, sentence)
