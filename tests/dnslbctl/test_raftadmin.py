@@ -220,7 +220,7 @@ def test_response_appears_once_when_stdout_and_stderr_are_merged(
 def test_waiting_for_a_member_ends_at_the_timeout(tried: Tried) -> None:
     nobody = f"127.0.0.1:{free_port()}"
     for words, refused, advice in (
-        ((nobody,), f"connection refused at {nobody}", "only Raft members"),
+        ((nobody,), f"connection refused at {nobody}", "Only Raft members"),
         (("-leader", nobody), f"{nobody}: connection refused", "their Raft addresses"),
     ):
         code, _, err = tried.raftadmin("-timeout", "1", *words, "leader")

@@ -181,7 +181,11 @@ def test_examples_cover_every_event_type() -> None:
         (RRset, "key ttl values basis"),
         (WriteReceipt, "rrsets basis notices proxied attributes"),
         (WriteOutcome, "plan result took_s"),
-        (VerificationReport, "zone seen lagging unverified unasked answered silent not_serving"),
+        # "queried" is not written: it affects only the wording of a log entry.
+        (
+            VerificationReport,
+            "zone seen lagging unverified unasked answered silent not_serving queried",
+        ),
     ],
 )
 def test_codec_covers_every_field_of_manually_encoded_classes(kind, known) -> None:
