@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.alerts.outage_grouping import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
+from dnslb.decide.alerts.outage import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.records import Failure

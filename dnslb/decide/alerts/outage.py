@@ -1,0 +1,108 @@
+"""An outage: addresses that failed at about the same time, with their status in DNS."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+OUTAGE_GAP_S = 10.0
+"""A failure within this many seconds of an outage's latest failure joins that outage."""
+OUTAGE_SPAN_S_MAX = 60.0
+"""A failure more than this many seconds after an outage began starts a new outage."""
+
+DnsStatus = Literal[
+    "withdrawn", "published", "served", "all-down", "min-published", "recovery", "absent", "unknown"
+]
+"""What happened in DNS to a failed address.
+
+"absent" means that it was not published when it failed. "unknown" means that the name's records
+have not been read. An address that dnslb keeps in DNS on purpose has the reason as its status
+instead of "published". "served" means that the provider no longer has the address, but a name
+server is known to return it.
+"""
+
+
+class AddressStatus(NamedTuple):
+    """A failed address with its DNS status, its site and its number of endpoints."""
+
+    fate: DnsStatus
+    site: str
+    address: str
+    endpoints: int
+
+
+@dataclass(eq=False, slots=True)
+class Outage:
+    """A group of addresses that failed at about the same time, with running totals."""
+
+    subject: str
+    first_mono: float
+    """The time of the first failure; -inf if the addresses were down from startup."""
+    newest_mono: float
+    """The time of the latest failure."""
+    names: dict[str, list[AddressStatus]] = field(default_factory=dict)
+    """The failed addresses of each load balancer."""
+    fates: dict[str, int] = field(default_factory=dict)
+    """The number of failed endpoints by DNS status."""
+    sites: dict[str, int] = field(default_factory=dict)
+    """The number of failed endpoints by site."""
+    addresses: dict[str, int] = field(default_factory=dict)
+    """The number of failed endpoints by address."""
+    down: dict[str, None] = field(default_factory=dict)
+    """The affected load balancers that have no healthy endpoint left, as an ordered set."""
+
+    def put(self, name: str, losses: list[AddressStatus], *, down: bool) -> None:
+        """Replace the failed addresses of the load balancer ``name``, and update the totals."""
+        self._count(self.names.pop(name, ()), -1)
+        self._count(losses, 1)
+        self.down.pop(name, None)
+        if losses:
+            self.names[name] = losses
+            if down:
+                self.down[name] = None
+
+    def _count(self, losses: Iterable[AddressStatus], sign: int) -> None:
+        for fate, site, address, endpoints in losses:
+            _add_count(self.fates, fate, sign * endpoints)
+            _add_count(self.sites, site, sign * endpoints)
+            _add_count(self.addresses, address, sign * endpoints)
+
+    @property
+    def endpoints(self) -> int:
+        return sum(self.fates.values())
+
+    def restricted_to(self, names: Iterable[str]) -> Outage:
+        """Return a copy that has only the failed addresses of the load balancers ``names``."""
+        part = Outage(self.subject, self.first_mono, self.newest_mono)
+        for name in names:
+            part.put(name, self.names[name], down=name in self.down)
+        return part
+
+    def covers_time(self, mono: float) -> bool:
+        """Return whether a failure at time ``mono`` is close enough to belong to this outage."""
+        latest = min(self.newest_mono + OUTAGE_GAP_S, self.first_mono + OUTAGE_SPAN_S_MAX)
+        return self.first_mono - OUTAGE_GAP_S <= mono <= latest
+
+
+def _add_count(counts: dict[str, int], key: str, number: int) -> None:
+    """Add to a counter, deleting it at zero so that ``len(counts)`` counts only present keys."""
+    if left := counts.get(key, 0) + number:
+        counts[key] = left
+    else:
+        del counts[key]
+
+
+@dataclass(slots=True)
+class HeldWithdrawals:
+    """The withdrawals of one outage that the withdrawal limit holds."""
+
+    ids: list[str] = field(default_factory=list)
+    """The ids of the changes that await approval."""
+    changes: Counter[str] = field(default_factory=Counter)
+    """For each load balancer, the number of changes that await approval."""
+    held: Counter[str] = field(default_factory=Counter)
+    """For each load balancer, the number of endpoints whose withdrawal awaits approval."""
+    rejected: Counter[str] = field(default_factory=Counter)
+    """For each load balancer, the number of endpoints whose withdrawal an operator rejected."""
