@@ -193,6 +193,14 @@ def test_outage_of_a_few_names_has_one_sentence_for_each() -> None:
     ]
 
 
+def test_outage_of_a_few_names_starts_with_the_one_that_needs_approval() -> None:
+    www = balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], max_withdraw=0.5)
+    world = living(balancer(API, "192.0.3.1", "192.0.3.2"), www)
+    die(world, "192.0.3.1", "192.0.2.1", "192.0.2.2", "192.0.2.3")
+    (sentence,) = told(world)
+    assert sentence.startswith(f"in {WWW}, 3 of 4 endpoints failed; 1 withdrawal is held")
+
+
 def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
     world = living(*(balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(10)))
     die(world, "192.0.2.1")

@@ -112,10 +112,13 @@ class _OutageText:
         return f"{text}; no other endpoint is known to be healthy"
 
     def of_few_names(self) -> str:
-        """Give each load balancer a sentence, which those in the same situation share."""
-        outage = self.outage
+        """Give each load balancer a sentence, which those in the same situation share.
+
+        Names that are down come first, and then those with a held withdrawal.
+        """
+        outage, held = self.outage, self.waiting.held
         groups: dict[object, list[str]] = {}
-        for name in sorted(outage.names, key=lambda name: (name not in outage.down, name)):
+        for name in sorted(outage.names, key=lambda n: (n not in outage.down, n not in held, n)):
             own = outage.restricted_to([name])
             statuses = (*self._count_by_status(own), self._cause(own))
             addresses = None if own.down else frozenset(own.addresses)
