@@ -70,7 +70,7 @@ def test_canary_reports_whether_a_stale_batch_is_rejected(
     api.checks_batch_ids, before = checks_batch_ids, dict(api.records)
     code, output = check_provider(stage, "--canary", f"canary.{ZONE}")
     assert code == 0
-    assert ("Cloudflare refused a conditional" in output) == checks_batch_ids
+    assert ("Cloudflare itself also refused a stale write" in output) == checks_batch_ids
     assert "instead of" not in output
     assert api.records == before
 

@@ -210,17 +210,14 @@ def test_single_broken_link_does_not_stop_failovers(scene: Scene) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("lost", ["both", "answers"])
-def test_a_leader_that_does_not_reach_the_server_says_so(scene: Scene, lost: str) -> None:
-    """It leads on, since it cannot know that another one would; a person may hand over. Where
-    only answers are lost, it does not know what became of what it sent."""
+def test_leader_that_cannot_reach_the_server_hands_over(scene: Scene, lost: str) -> None:
+    """If only responses are lost, it does not know whether its update was applied."""
     leader = scene.cluster.leader()
     cut = both_ways(leader, DNS) if lost == "both" else ((DNS, leader),)
     scene.network.cut(*cut)
     scene.observer.kill("192.0.2.1")
-    scene.wait(lambda: "zone-error" in scene.kinds(leader))
-    print(scene.cluster.status(leader)["attention"])
-    assert scene.role(leader) == "leader"
-    scene.cluster.raft(leader, "leadership_transfer")
+    scene.wait(lambda: "provider-unreachable" in scene.kinds(leader))
+    scene.wait(lambda: scene.role(leader) == "follower")
     scene.wait(lambda: not scene.observer.lives["192.0.2.1"].published)
     scene.network.heal(*cut)
     scene.regain("192.0.2.1")
