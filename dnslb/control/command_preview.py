@@ -341,7 +341,7 @@ class PreviewBuilder:
 
     def _drain_several(self, one: TargetedEndpoints) -> None:
         if one.remainder == "nothing":
-            self._warn("skipped: this name has no other healthy endpoint", one.name)
+            self._warn("skipped: no healthy endpoint would remain", one.name)
             self._preview["left_out"] += one.orders
         else:
             least = one.view.min_published

@@ -87,7 +87,7 @@ def test_drain_of_all_endpoints_of_a_name_is_disabled(daemon: Daemon) -> None:
         await hands.write("mail")
         await hands.press("enter", "g", "up", "d")
         await hands.write("move")
-        await hands.until_shown("3 endpoints of 1 name", "this name has no other healthy endpoint")
+        await hands.until_shown("3 endpoints of 1 name", "no healthy endpoint would remain")
         assert hands.form.query_one("#do", Button).disabled
         await hands.press("escape", "f", "tab")
         await hands.write("move")
