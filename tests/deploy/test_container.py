@@ -172,7 +172,7 @@ def test_container_guide_runs_a_three_member_cluster(
     seal: Seal, switch: Switch, tmp_path: Path
 ) -> None:
     """On three hosts, for which ``ssh`` and ``scp`` of this test stand."""
-    tags = {"registry.example.org/dnslb:0.3.0"}
+    tags = {"registry.example.org/dnslb:0.4.0"}
     hosts = {f"fra-{n}": Podman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)}
     for number, podman in enumerate(hosts.values(), 1):
         podman.connect = partial(switch.connect, address=f"10.0.0.{number}")
