@@ -34,7 +34,8 @@ def require_fence(config: Config, publication: ProviderBundle) -> Fence:
     Raises `DnslbError` if the provider uses no ownership markers.
     """
     if publication.fence is None:
-        setting = " with --bind-ownership off" if config.bind else ""
+        switch = config.section.marker_switch if config.section else ""
+        setting = f" with {switch}" if switch else ""
         raise DnslbError(
             f"provider {config.provider_text} uses no ownership marker{setting}, so there is "
             "no marker to adopt or reset"

@@ -227,7 +227,7 @@ def _build_config(
         warnings=findings.warnings,
         secrets=tuple(secret for secret in secrets if secret is not None),
         by_flag={flag.name: v[flag] for flag in FLAGS},
-        **provider.parts,
+        section=provider.section,
     )
 
 

@@ -110,14 +110,14 @@ class _ArgumentConverter:
 
 
 def secrets_within(value: object) -> Iterator[Secret]:
-    """Yield every `Secret` in a nested structure of dicts and lists."""
+    """Yield every `Secret` in a nested structure of dicts, lists and tuples."""
     match value:
         case Secret():
             yield value
         case dict():
             for inner in value.values():
                 yield from secrets_within(inner)
-        case list():
+        case list() | tuple():
             for inner in value:
                 yield from secrets_within(inner)
 

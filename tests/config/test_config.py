@@ -11,6 +11,7 @@ from dnslb.config.errors import PROBLEMS_MAX, ConfigProblems
 from dnslb.config.flag_types import Address
 from dnslb.config.load import load_config
 from dnslb.config.octodns_table import OctodnsTable, reveal_secrets
+from dnslb.config.provider_sections import AutodnsConfig
 from dnslb.config.value_parsing import Secret
 from dnslb.errors import ConfigError
 from dnslb.model.decision_settings import GuardSettings
@@ -293,9 +294,9 @@ def test_each_part_gets_its_own_settings(loader: Loader, tmp_path: Path) -> None
     config = loader.load(toml, [], {"PW": "geheim-2"})
     assert config.kubernetes is not None
     assert (config.kubernetes.lock_name, config.kubernetes.lock_namespace) == ("dnslb", "dns")
-    assert config.autodns is not None
-    assert config.autodns.password == Secret("geheim-2")
-    assert (config.autodns.context, config.autodns.url) == (4, "https://api.autodns.com/v1")
+    assert isinstance(config.section, AutodnsConfig)
+    assert config.section.password == Secret("geheim-2")
+    assert (config.section.context, config.section.url) == (4, "https://api.autodns.com/v1")
     assert config.etcd is not None
     assert config.etcd.urls == ("https://192.0.2.1:2379",)
     assert config.etcd.password == Secret("geheim-1")

@@ -22,6 +22,7 @@ from dnslb.config.errors import ConfigProblems, Problem
 from dnslb.config.legacy.convert import Conversion, convert
 from dnslb.config.legacy.yaml_nodes import parse_yaml
 from dnslb.config.load import load_config
+from dnslb.config.provider_sections import AutodnsConfig
 
 Captured = pytest.CaptureFixture[str]
 GOLDEN = Path(__file__).parent / "converted"
@@ -169,8 +170,8 @@ def test_converted_file_passes_dnslb_check(
 
 def check_parts(config: Config, election: str, provider: str) -> None:
     if "autodns" in provider:
-        assert config.autodns is not None
-        assert config.autodns.password.reveal() == SECRET
+        assert isinstance(config.section, AutodnsConfig)
+        assert config.section.password.reveal() == SECRET
         assert config.owner_id == "example-org"
     else:
         assert config.provider is None
@@ -256,8 +257,8 @@ def test_flags_and_environment_of_the_go_program_need_no_conversion(tmp_path: Pa
     assert [lb.name for lb in config.loadbalancers] == ["test.nect.space", "foo.bar.nect.space"]
     assert config.agents == ("foo", "bar", "baz")
     assert config.upload_interval_s == 60
-    assert config.autodns is not None
-    assert config.autodns.password.reveal() == SECRET
+    assert isinstance(config.section, AutodnsConfig)
+    assert config.section.password.reveal() == SECRET
     with pytest.raises(ConfigProblems) as caught:
         load_config(argv, environment(tmp_path))
     assert [problem.place for problem in caught.value.problems] == ["--owner-id"]

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.config.provider_sections import AutodnsConfig
 from dnslb.daemon.reload import change_of_providers, differences_needing_restart
 from dnslb.model.records import Capabilities
 from tests.config.loading import Loader
@@ -26,13 +27,13 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
     config = loader.load(toml, environ=ENVIRON)
     assert config.provider_text == "internal (file), public (autodns)"
     internal, public = config.provider_configs
-    assert (internal.file is not None, internal.autodns, internal.verify.servers) == (
+    assert (internal.file is not None, internal.bind, internal.verify.servers) == (
         True,
         None,
         (),
     )
-    assert public.autodns is not None
-    assert public.autodns.password.reveal() == "geheim"
+    assert isinstance(public.section, AutodnsConfig)
+    assert public.section.password.reveal() == "geheim"
     assert [str(server) for server in public.verify.servers] == ["192.0.2.53:53"]
     assert [lb.name for lb in internal.loadbalancers] == ["db.corp.example"]
     assert [lb.name for lb in public.loadbalancers] == ["www.example.org"]
