@@ -16,6 +16,8 @@ import threading
 import zlib
 from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
+from io import BufferedIOBase
 from pathlib import Path
 
 from dnslb.journal.line_format import CorruptLine
@@ -46,12 +48,30 @@ def file_number(path: Path) -> int:
     return int(path.name[:8])
 
 
-def read_raw_lines(path: Path) -> Iterator[bytes]:
-    """Yield the complete lines of a file, skipping a partly written last line.
+def _open_listed(path: Path) -> BufferedIOBase | None:
+    """Open a file that the writer may have compressed since it was listed; None if it has expired.
 
-    Raises `CorruptLine` when the rest of the file cannot be decompressed.
+    The compressed file exists before the original is deleted, so this order cannot miss both.
     """
-    with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
+    if path.suffix != ".gz":
+        with suppress(FileNotFoundError):
+            return path.open("rb")
+        path = path.with_name(f"{path.name}.gz")
+    try:
+        return gzip.open(path)
+    except FileNotFoundError:
+        return None
+
+
+def read_raw_lines(path: Path) -> Iterator[bytes]:
+    """Yield the complete lines of a listed file, skipping a partly written last line.
+
+    A file that has expired since it was listed yields nothing. Raises `CorruptLine` when the rest
+    of the file cannot be decompressed.
+    """
+    if (file := _open_listed(path)) is None:
+        return
+    with file:
         try:
             for line in file:
                 if line.endswith(b"\n"):

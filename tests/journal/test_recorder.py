@@ -11,6 +11,7 @@ from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.errors import HistoryUnavailable
 from dnslb.journal import recorder
 from dnslb.journal.files import JournalFileWriter, list_journal_files
+from dnslb.journal.line_format import HeaderLine, LogEntryLine, to_bytes
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import all_files
 from dnslb.journal.recorder import JournalRecorder
@@ -133,3 +134,18 @@ async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nurse
         os.utime(list_journal_files(tmp_path)[-1], (clock.now().wall, clock.now().wall))
         await wait_for(lambda count=count: len(all_files(tmp_path)) == count - 2)
         assert len(list_journal_files(tmp_path)) == count
+
+
+@pytest.mark.parametrize(("bytes_max", "expected"), [(1 << 20, "123"), (0, "1")])
+def test_query_survives_compression_and_expiry_of_listed_files(tmp_path, bytes_max, expected):
+    writer = JournalFileWriter(tmp_path, 1 << 20, 1e9)
+    for number in (1, 2, 3):
+        writer.rotate(0.0)
+        header = HeaderLine(format=1, run="run", instance="one", version="1", wall=number)
+        entry = LogEntryLine(wall=number, kind="notice", message=str(number))
+        writer.put(to_bytes(header) + b"\n" + to_bytes(entry) + b"\n")
+        writer.flush()
+    query = JournalArchive(tmp_path).events(0)
+    first = next(query)
+    JournalFileWriter(tmp_path, bytes_max, 1e9).rotate(0.0)
+    assert "".join(entry.message for entry in (first, *query)) == expected
