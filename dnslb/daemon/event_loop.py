@@ -49,7 +49,6 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
 )
 from dnslb.errors import StoreError, StoreUncertain
-from dnslb.model.auto_checks import AutoChecks
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import Report
@@ -373,7 +372,7 @@ class Reconciler:
 
     - ``publish``: receives each new status.
     - ``answer``: receives the reply to each operator command.
-    - ``use_found``: receives the discovered endpoints.
+    - ``use_endpoints``: receives the settings whose checks must run, and the discovered endpoints.
     - ``use_names``: receives the choice of which provider's names have no ``@provider`` suffix.
     - ``monitor_list``: writes the stored monitor list. It is None if the settings disable that
       list; the controller then never asks to write it.
@@ -391,7 +390,7 @@ class Reconciler:
         log: EventLog,
         publish: Callable[[Status], None],
         answer: Callable[[RespondToCommand], None],
-        use_found: Callable[[DiscoveredTargets, AutoChecks], None],
+        use_endpoints: Callable[[Settings, DiscoveredTargets], None],
         use_names: Callable[[Naming], None] = lambda naming: None,
         monitor_list: MonitorListWorker | None = None,
     ) -> None:
@@ -404,7 +403,7 @@ class Reconciler:
         self._log = log
         self._publish = publish
         self._answer = answer
-        self._apply_discovered = use_found
+        self._use_endpoints = use_endpoints
         self._use_names = use_names
         self._monitor_list = monitor_list
         self._nursery: trio.Nursery | None = None
@@ -495,8 +494,8 @@ class Reconciler:
             case PublishMonitorList():
                 assert self._monitor_list is not None
                 self._monitor_list.keep_nowait(action)
-            case UseEndpoints(found, ways):
-                self._apply_discovered(found, ways)
+            case UseEndpoints(settings, found):
+                self._use_endpoints(settings, found)
             case UseNames(settings):
                 self._zones.settings = settings
                 self._use_names(settings.naming)

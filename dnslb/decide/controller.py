@@ -423,10 +423,11 @@ class Controller:
         """Put the stored discovered endpoints and auto-detected checks into effect."""
         are_found, are_learned = self._discovered.adopt(found), self._check_detector.adopt(ways)
         if are_found or are_learned:
-            self._actions.append(UseEndpoints(found, ways))
             lbs = self._configured.loadbalancers
             if any((lb.places and are_found) or lb.visits.servers for lb in lbs):
                 run_to_completion(self._configure(self._configured, now))
+            else:
+                self._actions.append(UseEndpoints(self._settings, found))
 
     def _detect_checks(self, evaluated: Collection[str], now: Now) -> None:
         """Update the auto-detected checks from the agents' reports."""
@@ -446,6 +447,7 @@ class Controller:
         self._settings = settings = named.with_discovered(
             self._discovered.in_force, self._check_detector.in_force
         )
+        self._actions.append(UseEndpoints(settings, self._discovered.in_force))
         moved = self._zones.configure(settings)
         self._gate.start(now)
         self._agents.configure(settings)

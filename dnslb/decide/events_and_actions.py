@@ -10,7 +10,6 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from dnslb.model.auto_checks import AutoChecks
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease
@@ -309,10 +308,15 @@ class PublishMonitorList:
 
 @dataclass(frozen=True, slots=True)
 class UseEndpoints:
-    """Action: start checking these discovered endpoints and using these auto-detected checks."""
+    """Action: run the health checks of these settings, on which the controller now decides.
 
+    This is the only source of the monitor list, so the agents check what the controller counts.
+    """
+
+    settings: Settings
+    """The settings in effect, including discovered endpoints and auto-detected checks."""
     found: DiscoveredTargets
-    ways: AutoChecks
+    """The stored result of each discovery source."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,7 +68,7 @@ def make_loop(decider: Any, mailbox: Mailbox, store: Any = None) -> Reconciler:
         log=unused,  # type: ignore[arg-type]
         publish=unused,
         answer=unused,
-        use_found=unused,
+        use_endpoints=unused,
     )
 
 

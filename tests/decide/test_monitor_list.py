@@ -11,6 +11,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
 )
 from dnslb.model.decision_settings import Settings
+from tests.decide.visitors import visited
 from tests.decide.world import World, balancer, settings
 
 ONE = balancer("www.example.org", "192.0.2.1", "192.0.2.2")
@@ -51,3 +52,11 @@ def test_no_monitor_list_action_is_emitted_without_a_store() -> None:
     world = World(settings(ONE))
     assert said(world.feed(SettingsChanged(world.settings))) == []
     assert said(world.feed(LeaseChanged(world.lease()))) == []
+
+
+def test_agents_get_the_slowed_checks_of_a_server_with_many_names_at_first_start() -> None:
+    names = [visited("192.0.2.1", name=f"site{i}.example.org") for i in range(11)]
+    world = World(settings(*names)).start()
+    pages = [one for one in world.checked.monitors if one.protocol != "tcp"]
+    assert {one.interval_s for one in pages} == {20.0}
+    assert world.checked is world.status.monitors

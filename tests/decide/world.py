@@ -35,6 +35,7 @@ from dnslb.decide.events_and_actions import (
     RespondToCommand,
     SettingsChanged,
     StateLoaded,
+    UseEndpoints,
     VerifyPropagation,
     WriteEnded,
     ZoneLookupEnded,
@@ -47,6 +48,7 @@ from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.lease import FencingToken, Lease, Takeover
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Policy
 from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.names import longest_zone
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.records import (
@@ -157,6 +159,7 @@ class World:
         self.listed: dict[str, tuple[str, ...]] = {}
         self.runs: frozenset[str] | None = None
         self.fences = 0
+        self.checked = MonitorList()
         self._answers_lost: deque[bool] = deque()
         self._reads_refused: str | None = None
         self._writes_refused: Failure | None = None
@@ -199,7 +202,10 @@ class World:
 
     def _carry_out(self, intent: Action) -> Iterable[Event]:
         match intent:
+            case UseEndpoints(in_effect):
+                self.checked = in_effect.monitors
             case PublishStatus(status):
+                assert status.monitors == self.checked, "the agents check another monitor list"
                 for row in status.attention:
                     check_commands(row.next)
             case FindZones(names):
