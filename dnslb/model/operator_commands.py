@@ -43,6 +43,20 @@ class Override:
     An unnamed provider is listed as "". The tuple is empty if a release before 0.4.0 stored the
     override.
     """
+    address: str = ""
+    """The address, if the command named one and had no ``--lb``; later names then inherit it."""
+    covered: tuple[str, ...] = ()
+    """The load balancers that the command for ``address`` has covered so far.
+
+    Only one of the command's overrides has this list, and none once it has stopped spreading.
+    """
+    is_for_later_name: bool = False
+    """Whether ``lb`` got the address after the command, so that no safety check included it."""
+
+    @property
+    def has_last_resort(self) -> bool:
+        """Whether a drained address is still published if its name has no other healthy one."""
+        return self.is_for_later_name or self.site is not None
 
     @property
     def key(self) -> tuple[str, str]:
@@ -120,12 +134,24 @@ class OperatorState:
     """The released names whose RRsets are to be deleted, each with who requested it."""
 
 
+def _with_overrides(state: OperatorState, new: dict[tuple[str, str], Override]) -> OperatorState:
+    """Replace the overrides, keeping `Override.covered` while any override of its command stays."""
+    for old in state.overrides.values():
+        if old.covered and new.get(old.key) is not old:
+            command = (old.address, old.created_wall, old.kind)
+            rest = [o for o in new.values() if (o.address, o.created_wall, o.kind) == command]
+            if rest and not any(o.key == old.key or o.covered for o in rest):
+                heir = min(rest, key=lambda one: one.key)
+                new[heir.key] = replace(heir, covered=old.covered)
+    return replace(state, overrides=new)
+
+
 @dataclass(frozen=True, slots=True)
 class SetOverrides:
     overrides: tuple[Override, ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
-        return replace(state, overrides={**state.overrides, **{o.key: o for o in self.overrides}})
+        return _with_overrides(state, {**state.overrides, **{o.key: o for o in self.overrides}})
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +160,7 @@ class ClearOverrides:
 
     def apply(self, state: OperatorState) -> OperatorState:
         kept = {k: o for k, o in state.overrides.items() if k not in self.keys}
-        return replace(state, overrides=kept)
+        return _with_overrides(state, kept)
 
 
 @dataclass(frozen=True, slots=True)

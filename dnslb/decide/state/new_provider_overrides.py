@@ -84,7 +84,7 @@ def inherited_overrides(
                 own = overrides.get((name, subject))
                 if own is None or own.created_wall < override.created_wall:
                     copy = replace(override, lb=name, endpoint=subject, decided_for=for_copies)
-                    copies[copy.key] = copy
+                    copies[copy.key] = replace(copy, covered=())
     return tuple((originals | copies).values())
 
 

@@ -8,12 +8,13 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from dnslb.compat.address_override_encoding import decode_subject, encode_subject
+from dnslb.compat.address_override_encoding import encode_subject
 from dnslb.decide import explanations
 from dnslb.decide.balancer import Balancer, find_override, find_pause
 from dnslb.decide.held_changes import HeldChange
+from dnslb.decide.state.later_name_overrides import override_key
 from dnslb.decide.state.new_provider_overrides import providers_by_name
 from dnslb.errors import CommandRefused, InvalidValue
 from dnslb.model.current_time import Now
@@ -203,7 +204,7 @@ def _override(
     if kind == "drain":
         _check_drains(found, command.insist, live)
     called = dict(_override_key_and_label(balancer, endpoint) for balancer, endpoint in found)
-    overrides = _build_overrides(command, kind, called, live, now)
+    overrides = _spreading(_build_overrides(command, kind, called, live, now), command, found)
     labels = _label_endpoints((label, lb) for (lb, _), label in called.items())
     sentence = (
         f"{explanations.join_limited(labels)} {explanations.is_or_are(labels)} "
@@ -261,17 +262,23 @@ def _build_overrides(
     )
 
 
-def _override_key_and_label(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], str]:
-    """Return the key for an override of this endpoint, and the endpoint's display name.
+def _spreading(
+    overrides: tuple[Override, ...], command: Command, found: list[Target]
+) -> tuple[Override, ...]:
+    """Mark the overrides for later names to inherit, if the command is for a whole address."""
+    address = normalize_selector(command.subjects[0])
+    covered = sorted({b.lb.name for b, endpoint in found if endpoint.address == address})
+    if command.lb is not None or not covered:
+        return overrides
+    first, *others = (replace(one, address=address) for one in overrides)
+    return (replace(first, covered=tuple(covered)), *others)
 
-    With an auto-detected check, the key is the address, because the check may change. In a CNAME
-    load balancer, it is the target.
-    """
-    if balancer.lb.policy.is_cname or endpoint in balancer.lb.visits.checks:
-        return (balancer.lb.name, endpoint.address), endpoint.address
-    # When the state is loaded, an endpoint id that encodes a bare address is converted to that
-    # address. Convert it here too, so that the override has the same key after a restart.
-    return (balancer.lb.name, decode_subject(endpoint.id)), endpoint.display_name
+
+def _override_key_and_label(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], str]:
+    """Return the key for an override of this endpoint, and the endpoint's display name."""
+    lb = balancer.lb
+    is_by_address = lb.policy.is_cname or endpoint in lb.visits.checks
+    return override_key(lb, endpoint), endpoint.address if is_by_address else endpoint.display_name
 
 
 def _override_site(

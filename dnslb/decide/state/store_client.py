@@ -13,6 +13,7 @@ from msgspec import UNSET
 
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.events_and_actions import Action, Commit
+from dnslb.decide.state.later_name_overrides import overrides_for_later_names
 from dnslb.decide.state.new_provider_overrides import inherited_overrides
 from dnslb.decide.state.operator_commands import AcceptedCommand
 from dnslb.decide.state.override_expiry import OverrideExpiry
@@ -413,7 +414,7 @@ class StoreClient:
         self.decisions = WriteAheadState()
         self.ends = OverrideExpiry()
         self._settings = Settings()
-        # The overrides that new providers inherit, until they are stored.
+        # The overrides that new providers and names inherit, until they are stored.
         self._inherited: tuple[Override, ...] = ()
         self.loaded = False
         # Why the last commit failed, or None; only relevant on the lease holder.
@@ -449,7 +450,7 @@ class StoreClient:
         """The overrides, pauses and approvals that are currently in effect.
 
         This can be ahead of the stored state in two ways: it omits approvals that a write has
-        already used, and it includes the overrides that a newly added provider inherits.
+        already used, and it includes the overrides that a newly added provider or name inherits.
         """
         return self._operator
 
@@ -478,7 +479,10 @@ class StoreClient:
         overrides = self._state.operator.overrides
         self._inherited = ()
         if overrides:
-            self._inherited = inherited_overrides(overrides, self._settings, self.decisions.names())
+            found = inherited_overrides(overrides, self._settings, self.decisions.names())
+            new = {one.key: one for one in found}
+            later = overrides_for_later_names({**overrides, **new}, self._settings)
+            self._inherited = tuple((new | {one.key: one for one in later}).values())
 
     def load(self, state: StoredState, guard_age_s: float, now: Now, force: bool) -> None:
         """Use a state that was loaded from the state store.
@@ -750,7 +754,7 @@ class StoreClient:
     def propose_cleanup(self, lapsed: Iterable[str], now: Now) -> list[Action]:
         """Return a housekeeping commit for the state store, or [] if none is needed now.
 
-        The commit stores the overrides that new providers inherit, and removes the overrides,
+        The commit stores the inherited overrides, and removes the overrides,
         pauses, approvals and deletion requests that have expired or been carried out. It also
         removes the rejections in ``lapsed``, whose changes are no longer held.
         """

@@ -1,0 +1,84 @@
+"""Extends the drain or force-down of an address to names that get this address later.
+
+A command for an address without ``--lb`` stores one override per load balancer, and one of these
+lists the load balancers that the command has covered (`Override.covered`). Any other load balancer
+with that address inherits a copy and joins the list, so an override that the operator has cleared
+with ``--lb`` does not come back.
+
+The result depends only on the stored state and the configuration, so it is the same after a reload,
+a restart and a change of leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from dnslb.compat.address_override_encoding import decode_subject
+from dnslb.decide.state.new_provider_overrides import Overrides, providers_by_name
+from dnslb.model.decision_settings import Settings
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.names import plain_name
+from dnslb.model.operator_commands import Override
+
+
+def override_key(lb: LoadBalancer, endpoint: Endpoint) -> tuple[str, str]:
+    """Return the key under which an override of this endpoint is stored.
+
+    With an auto-detected check, the key has the address, because the check may change. In a CNAME
+    load balancer, it has the target.
+    """
+    if lb.policy.is_cname or endpoint in lb.visits.checks:
+        return lb.name, endpoint.address
+    # When the state is loaded, an endpoint id that encodes a bare address is converted to that
+    # address. Convert it here too, so that the override has the same key after a restart.
+    return lb.name, decode_subject(endpoint.id)
+
+
+def overrides_for_later_names(overrides: Overrides, settings: Settings) -> Iterator[Override]:
+    """Yield the overrides that must be stored so that later names inherit them.
+
+    These are the copies, and each original whose `Override.covered` changes. That list is emptied
+    once no name has the address, or a newer command was given for it.
+    """
+    spreading = sorted((o for o in overrides.values() if o.covered), key=lambda o: o.created_wall)
+    newest = {one.address: one for one in spreading}
+    keys = _keys_by_address(set(newest), settings) if newest else {}
+    # A load balancer with a configuration error may still have the address.
+    is_complete = not any(lb.fault for lb in settings.loadbalancers)
+    for one in spreading:
+        is_unused = is_complete and not keys[one.address]
+        if is_unused or one.kind == "force-up" or one is not newest[one.address]:
+            yield replace(one, covered=())
+            continue
+        covered = set(one.covered)
+        if later := [key for key in keys[one.address] if key[0] not in covered]:
+            yield replace(one, covered=tuple(sorted(covered.union(lb for lb, _ in later))))
+            yield from _copies(one, later, overrides, settings)
+
+
+def _keys_by_address(addresses: set[str], settings: Settings) -> dict[str, list[tuple[str, str]]]:
+    keys: dict[str, list[tuple[str, str]]] = {address: [] for address in addresses}
+    for lb in settings.loadbalancers:
+        for endpoint in lb.endpoints:
+            if endpoint.address in keys:
+                keys[endpoint.address].append(override_key(lb, endpoint))
+    return keys
+
+
+def _copies(
+    original: Override, keys: list[tuple[str, str]], overrides: Overrides, settings: Settings
+) -> Iterator[Override]:
+    """Yield a copy of ``original`` for each of ``keys`` that has no override at least as new."""
+    providers = providers_by_name(settings, (lb for lb, _ in keys))
+    for lb, subject in keys:
+        own = overrides.get((lb, subject))
+        if own is None or own.created_wall < original.created_wall:
+            yield replace(
+                original,
+                lb=lb,
+                endpoint=subject,
+                decided_for=tuple(sorted(providers[plain_name(lb)])),
+                covered=(),
+                is_for_later_name=True,
+            )
