@@ -52,6 +52,7 @@ TITLES: Mapping[str, str] = {
     "etcd-both": "reports in both etcd stores",
     "etcd-left-out": "health checks unsupported through etcd",
     "etcd-malformed": "invalid report in etcd",
+    "failover-blocked": "failover blocked",
     "family-down": "address family down",
     "frozen": "name not updated",
     "gate-closed": "failover blocked",

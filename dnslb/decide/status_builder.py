@@ -11,8 +11,10 @@ from typing import NamedTuple
 
 from dnslb.decide.alert_list import AlertList
 from dnslb.decide.alerts import wording
+from dnslb.decide.alerts.failover_blocked import BlockedFailoverAlerts
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
+from dnslb.decide.failover_watchdog import FailoverWatchdog
 from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.votes import AgentTracker, VoteCount
@@ -95,6 +97,8 @@ class StatusBuilder:
         self._zone_views: Mapping[str, ZoneView] = {}
         self._sites = _SiteTotals()
         self._alert_list = AlertList()
+        self._watchdog = FailoverWatchdog(zones, store, writer.history)
+        self._blocked_alerts: list[StatusAlert] = []
         self._changes: tuple[ChangeView, ...] = ()
         self._reverted_edits: list[ChangeView] = []
         """The applied changes that reverted external edits, newest first."""
@@ -128,6 +132,7 @@ class StatusBuilder:
         if self._should_defer(context, actions):
             return None
         yield from self._update_balancers(context.balancers, settings)
+        yield from self._update_blocked_failovers(context, votes)
         yield from self._update_zones(settings, now)
         self._update_changes()
         self._update_released(context.balancers)
@@ -138,6 +143,7 @@ class StatusBuilder:
         self._restarting = _restarting_agents(agents, settings, now)
         rows, is_starting = self._agent_alerts(agents, settings, now)
         rows += self._gate_alerts(context, agents)
+        rows += self._blocked_alerts
         rows += self._general_alerts(context, sites, resigned)
         self._revision += 1
         self.newest = Status(
@@ -167,6 +173,21 @@ class StatusBuilder:
             verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_WORDS)},
         )
         return self.newest
+
+    def _update_blocked_failovers(self, context: PassContext, votes: VoteCount) -> Iterator[None]:
+        """Run the watchdog, and rebuild its alerts if it scanned."""
+        before = self._watchdog.blocked
+        is_changed = bool(self._changed_zones)
+        yield from self._watchdog.scan(context, votes.states, zones_changed=is_changed)
+        if self._watchdog.blocked is before:
+            return
+        texts = BlockedFailoverAlerts(
+            context, self._zones, self._writer, self._store.error, self._learning.notes
+        )
+        self._blocked_alerts = []
+        for alert in texts.build(self._watchdog.blocked):
+            self._blocked_alerts.append(alert)
+            yield
 
     def _agent_alerts(
         self, agents: tuple[AgentView, ...], settings: Settings, now: Now
@@ -216,7 +237,7 @@ class StatusBuilder:
     def next_due(self, now: Now) -> float | None:
         """Return when a new status is due even if no event arrives."""
         due = [self._deferred_until_mono, self._gate_alert_mono, *self._restarting.values()]
-        due += self._first_report_due.values()
+        due += (*self._first_report_due.values(), self._watchdog.due_mono)
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENT_START_GRACE_S)
         if (wait_s := wording.next_override_warning_s(self._store.operator, now)) is not None:

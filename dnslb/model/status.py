@@ -37,6 +37,8 @@ NOT_READY = "not-ready"
 """The kind of the alert that a failover of some DNS names would not succeed if it were
 needed now.
 """
+FAILOVER_BLOCKED = "failover-blocked"
+"""The kind of the watchdog's alert: a failover is overdue, or no failure would be noticed."""
 MORE = "more"
 """The subject of the summary alert that represents the unlisted alerts of its kind."""
 LoadBalancerState = Literal["healthy", "degraded", "down", "unknown"]
@@ -67,6 +69,8 @@ class AlertFacts(NamedTuple):
     """
     shown_subject: str = ""
     """What an outage alert's label names; only the log and the notifier set it, for their use."""
+    causes: tuple[tuple[str, str], ...] = ()
+    """The kind and subject of each alert that would explain this one; "" matches any subject."""
 
 
 NO_FACTS = AlertFacts()

@@ -166,6 +166,7 @@ def test_alerts_about_disconnected_agents_keep_their_severity() -> None:
     for _ in range(15):
         world.vote("a3", {A: "up"})
         severities = {row.kind: row.severity for row in world.status.attention}
+        assert severities.pop("failover-blocked", "critical") == "critical"
         assert severities == {
             "no-quorum-of-agents": "critical",
             "agent-silent": "warning",

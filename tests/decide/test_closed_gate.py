@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import LoopStalled
 from tests.decide.world import World, balancer, settings
 
@@ -47,5 +48,6 @@ def test_missing_agents_raise_only_the_quorum_alert() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote("a1", "up")
     world.wait(120)
-    critical = [alert.kind for alert in world.status.attention if alert.severity == "critical"]
-    assert critical == ["no-quorum-of-agents"]
+    alerts = link_to_root_causes(world.status.attention, world.status.zones)
+    critical = {alert.kind: alert.part_of for alert in alerts if alert.severity == "critical"}
+    assert critical == {"no-quorum-of-agents": None, "failover-blocked": "agents"}

@@ -232,6 +232,10 @@ class OutageGrouper:
             case "held-withdrawal":
                 question = held.get(row.subject)
                 return question and self._newest_outage(question.lb, question.addresses)
+            case "failover-blocked" if row.facts and row.facts.held:
+                change = held.get(row.facts.held[0])
+                if change is not None and change.kind == "withdrawal":
+                    return self._newest_outage(change.lb, change.addresses)
         return None
 
     def _newest_outage(self, name: str, addresses: Collection[str] = ()) -> str | None:

@@ -7,7 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from dnslb.model.status import DNS_SERVER, NOT_READY, OUTAGE, StatusAlert, ZoneView
+from dnslb.model.status import (
+    DNS_SERVER,
+    FAILOVER_BLOCKED,
+    NO_FACTS,
+    NOT_READY,
+    OUTAGE,
+    StatusAlert,
+    ZoneView,
+)
 
 ZONE_ERRORS = "zone-errors"
 """The alert kind for several failing zones at one provider."""
@@ -33,7 +41,10 @@ _EXPLAINED_BY_REFUSAL = {
 
 def root_causes_by_subject(rows: Iterable[StatusAlert]) -> dict[str, StatusAlert]:
     """Return the alerts that can be root causes, keyed as `StatusAlert.part_of` refers to them."""
-    return {row.subject: row for row in rows if row.kind in _CAUSES and row.part_of is None}
+    roots = [row for row in rows if row.part_of is None]
+    # Any critical alert can be the obstacle of a failover, but the usual causes take precedence.
+    found = {row.subject: row for row in roots if row.severity == "critical"}
+    return found | {row.subject: row for row in roots if row.kind in _CAUSES}
 
 
 def link_to_root_causes(
@@ -43,7 +54,38 @@ def link_to_root_causes(
 
     ``zones`` is used to look up the provider for an alert about a zone.
     """
-    rows = list(rows)
+    return _link_blocked_failovers(_link_symptoms(list(rows), zones))
+
+
+def _link_blocked_failovers(rows: list[StatusAlert]) -> list[StatusAlert]:
+    """Link each blocked failover with the alerts about its obstacle, so that one remains.
+
+    A critical alert about the obstacle is the cause. A warning becomes part of the blocked
+    failover, whose text quotes it.
+    """
+    blocked = [i for i, row in enumerate(rows) if row.kind == FAILOVER_BLOCKED and not row.part_of]
+    if not blocked:
+        return rows
+    roots = root_causes_by_subject(rows)
+    positions: dict[tuple[str, str], int] = {}
+    for i, row in enumerate(rows):
+        positions[row.kind, row.subject] = i
+        positions.setdefault((row.kind, ""), i)
+        # With several providers, a provider's own alerts end with its name in parentheses.
+        positions.setdefault((row.kind, row.subject.partition(" (")[0]), i)
+    for i in blocked:
+        related = [positions[key] for key in (rows[i].facts or NO_FACTS).causes if key in positions]
+        tops = (roots.get(rows[j].part_of or "", rows[j]) for j in related)
+        cause = next((one for one in tops if one.severity == "critical"), None)
+        if cause is not None and cause.kind != FAILOVER_BLOCKED and cause.part_of is None:
+            rows[i] = rows[i]._replace(part_of=cause.subject)
+        for j in related:
+            if rows[j].severity == "warning" and rows[j].part_of is None:
+                rows[j] = rows[j]._replace(part_of=rows[i].part_of or rows[i].subject)
+    return rows
+
+
+def _link_symptoms(rows: list[StatusAlert], zones: Mapping[str, ZoneView]) -> list[StatusAlert]:
     subjects: dict[str, list[str]] = {}
     for row in rows:
         if row.kind in _CAUSES:

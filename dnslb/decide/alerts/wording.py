@@ -306,7 +306,8 @@ def overflow_alert(last: StatusAlert, more: int) -> StatusAlert:
         step = "run dnslbctl changes to list them all"
     elif last.kind in _HEALTH_KINDS:
         step = "run dnslbctl endpoints --sort state to list them all"
-    return StatusAlert.new(last.severity, last.kind, MORE, text, step)
+    facts = AlertFacts(causes=last.facts.causes if last.facts else ())
+    return StatusAlert.new(last.severity, last.kind, MORE, text, step, facts)
 
 
 def disagreements_alert(names: int) -> StatusAlert:
@@ -483,8 +484,13 @@ def escalates_in_s(zone: ZoneState, now: Now) -> float:
     return 0.0 if trouble is None else trouble.since_wall + _ZONE_CRITICAL_AFTER_S - now.wall
 
 
-def propagation_alerts(zone: ZoneState, provider: str) -> list[StatusAlert]:
-    """Return alerts for a zone's overdue name servers, and for a zone that cannot be verified."""
+def propagation_alerts(
+    zone: ZoneState, provider: str, *, outdated_only: bool = False
+) -> list[StatusAlert]:
+    """Return alerts for a zone's overdue name servers, and for a zone that cannot be verified.
+
+    ``outdated_only`` leaves out the servers that do not respond, or need no action.
+    """
     rows = [
         StatusAlert.new(
             "warning" if lag.is_fault else "info",
@@ -494,7 +500,7 @@ def propagation_alerts(zone: ZoneState, provider: str) -> list[StatusAlert]:
             explanations.lag_next_step(lag, provider),
         )
         for lag in zone.lagging
-        if lag.overdue
+        if lag.overdue and not (outdated_only and (lag.silent or not lag.is_fault))
     ]
     if zone.unverified is not None:
         text = (

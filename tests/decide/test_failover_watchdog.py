@@ -1,0 +1,230 @@
+"""The guarantee of `safety.md`: a failed address leaves DNS, or a critical alert says why not."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dnslb.daemon.notify.incidents import problems_in
+from dnslb.decide import balancer as balancer_module, plan
+from dnslb.decide.alerts.root_causes import link_to_root_causes
+from dnslb.decide.desired import DesiredAddresses
+from dnslb.decide.events_and_actions import LeaseChanged, PublicationChecked
+from dnslb.model.decision_settings import GuardSettings
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.monitor import Monitor
+from dnslb.model.records import Capabilities, Failure, RRsetKey, ServerLag, VerificationReport
+from tests.decide.visitors import REFUSED, report, visited
+from tests.decide.world import World, balancer, endpoint, settings
+
+WWW = "www.example.org"
+A, B, C, D = (f"192.0.2.{n}" for n in range(1, 5))
+
+
+def healthy(*lbs, **options) -> World:
+    world = World(settings(*(lbs or [balancer(WWW, A, B)]), **options)).start()
+    world.vote_all("up")
+    world.wait(70)
+    return world
+
+
+def linked(world):
+    return link_to_root_causes(world.status.attention, world.status.zones)
+
+
+def blocked(world):
+    return [row for row in linked(world) if row.kind == "failover-blocked"]
+
+
+def fires_after(world, seconds):
+    """Assert that the alert fires exactly then, and return it."""
+    world.wait(seconds - 0.1)
+    assert blocked(world) == []
+    world.wait(0.2)
+    (row,) = blocked(world)
+    assert (row.severity, row.subject) == ("critical", WWW)
+    return row
+
+
+def stays_quiet(world):
+    for _ in range(40):
+        world.wait(10)
+        assert blocked(world) == []
+
+
+def test_normal_failover_raises_nothing():
+    world = healthy()
+    world.vote_all({A: "down"})
+    stays_quiet(world)
+    assert world.dns(WWW) == (B,)
+
+
+@pytest.mark.parametrize("down_after_s", [0, 20])
+def test_write_that_hangs_fires_30_s_after_down_after_and_resolves(down_after_s):
+    world = healthy(balancer(WWW, A, B, down_after_s=down_after_s))
+    world.slow = True
+    world.vote_all({A: "down"})
+    row = fires_after(world, down_after_s + 30)
+    assert A in row.sentence
+    assert WWW in row.sentence
+    assert "the provider has not responded" in row.sentence
+    assert row.part_of is None
+    world.finish_writes()
+    assert blocked(world) == []
+
+
+def test_bug_in_address_selection_is_caught(monkeypatch):
+    world = healthy()
+    wrong = DesiredAddresses((A, B), "verdict", "a wrong reason")
+    monkeypatch.setattr(balancer_module, "choose_addresses", lambda *_: wrong)
+    world.vote_all({A: "down"})
+    assert fires_after(world, 30).sentence.endswith(": a wrong reason")
+
+
+def test_bug_in_the_planner_is_caught(monkeypatch):
+    world = healthy()
+    monkeypatch.setattr(plan.Planner, "_differences", lambda *_: [])
+    world.vote_all({A: "down"})
+    assert "report it as a bug" in fires_after(world, 30).sentence
+
+
+def test_unmanaged_record_becomes_one_critical_alert_with_the_approve_command():
+    world = World(settings(balancer(WWW, A, B)))
+    world.publish(WWW, A, D)
+    world.start().vote_all("up")
+    stays_quiet(world)
+    world.vote_all({A: "down"})
+    row = fires_after(world, 30)
+    assert "dnslb does not manage yet" in row.sentence
+    assert f"dnslbctl approve {world.held()[0]}" in row.next
+    assert [r for r in linked(world) if r.severity != "info" and r.part_of is None] == [row]
+    assert world.command("drop", *world.held()).ok
+    stays_quiet(world)
+
+
+def test_address_that_never_passed_its_check_is_covered():
+    world = World(settings(visited(A, B)))
+    world.publish(WWW, A, B)
+    world.start()
+    for _ in range(7):
+        report(world, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
+        world.wait(5, keep_fresh=False)
+    (row,) = blocked(world)
+    assert f"{A} never passed the health check" in row.sentence
+    assert f"dnslbctl drain {A}" in row.next
+
+
+def test_name_server_that_still_returns_the_address_fires_once_it_is_overdue():
+    world = healthy(unverified=None)
+    world.vote_all({A: "down"})
+    key = RRsetKey(WWW, "A")
+    for overdue in (False, True):
+        lag = ServerLag("ns2", False, f"returns {A}", (str(key),), 1, world.now.wall, overdue)
+        seen = VerificationReport("example.org", lagging=(lag,), answered=((key, (A, B)),))
+        world.feed(PublicationChecked(seen))
+        assert len(blocked(world)) == overdue
+    assert f"{A} is down but still returned for {WWW}" in blocked(world)[0].sentence
+    assert "name server ns2" in blocked(world)[0].sentence
+    world.feed(PublicationChecked(VerificationReport("example.org")))
+    assert blocked(world) == []
+
+
+@pytest.mark.parametrize(("interval_s", "limit_s"), [(1, 60), (40, 120)])
+def test_unknown_health_fires_after_a_minute_or_three_intervals(interval_s, limit_s):
+    checks = [Endpoint(Monitor("tcp", a, 80, interval_s=interval_s), a) for a in (A, B)]
+    world = healthy(balancer(WWW, *checks))
+    world.vote_all("unknown")
+    assert f"a failure of {A}, {B} would go unnoticed" in fires_after(world, limit_s).sentence
+    world.vote_all({A: "up"})
+    assert blocked(world) == []
+
+
+@pytest.mark.parametrize("obstacle", ["zone", "guard", "agents", "store"])
+def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle):
+    limit = GuardSettings(0.0 if obstacle == "guard" else 0.5, total_from=1)
+    world = healthy(guard=limit)
+    if obstacle == "zone":
+        world.refuse_writes(Failure("temporary", "the server is busy"))
+    world.fail_commit.extend(["disk full"] * (1000 if obstacle == "store" else 0))
+    if obstacle != "agents":
+        world.vote_all({A: "down"})
+    world.wait(120, keep_fresh=obstacle != "agents")
+    (row,) = blocked(world)
+    assert row.part_of is not None
+    status = replace(world.status, attention=tuple(linked(world)))
+    told = {(r.kind, r.subject) for r in problems_in(status).values() if r.severity == "critical"}
+    assert len(told) == 1
+    assert ("failover-blocked", WWW) not in told
+
+
+def test_more_names_than_are_listed_still_share_one_cause():
+    world = healthy(*(balancer(f"n{i}.example.org", A, B, C) for i in range(300)))
+    world.refuse_writes(Failure("temporary", "the server is busy"))
+    world.vote_all({A: "down"})
+    world.wait(31)
+    assert len(blocked(world)) == 101
+    assert {row.part_of for row in blocked(world)} == {"example.org"}
+
+
+@pytest.mark.parametrize("command", [("force-up", A), ("pause",), ("drain", B)])
+def test_override_keeps_its_severity(command):
+    world = healthy(balancer(WWW, A, B, C))
+    assert world.command(*command).ok
+    world.slow = True
+    world.vote_all({A: "down", C: "down" if command[0] == "drain" else "up"})
+    stays_quiet(world)
+    assert A in world.dns(WWW)
+
+
+@pytest.mark.parametrize("least", [3, 0.75])
+def test_min_published_excuses_only_the_addresses_that_it_needs(least):
+    world = healthy(balancer(WWW, A, B, C, D, min_published=least))
+    world.slow = True
+    world.vote_all({A: "down", B: "down"})
+    fires_after(world, 30)
+    world.finish_writes()
+    stays_quiet(world)
+    assert len(world.dns(WWW)) == 3
+
+
+@pytest.mark.parametrize("drift", ["report", "hold"])
+def test_edited_record_that_the_drift_setting_keeps_raises_nothing(drift):
+    world = healthy(drift=drift)
+    world.publish(WWW, A, B, D)
+    assert world.command("sync").ok
+    world.vote_all({A: "down"})
+    stays_quiet(world)
+    assert A in world.dns(WWW)
+
+
+def test_dry_run_and_follower_raise_nothing():
+    for options in ({"dry_run": True}, {}):
+        world = World(settings(balancer(WWW, A, B), **options))
+        world.publish(WWW, A, B)
+        world.start(lease=False).vote_all({A: "down", B: "up"})
+        stays_quiet(world)
+
+
+def test_new_leaders_wait_is_excluded():
+    world = healthy(capabilities=Capabilities(write_s_max=20.0))
+    world.feed(LeaseChanged(None))
+    world.vote_all({A: "down"})
+    world.slow = True
+    world.feed(LeaseChanged(world.lease(term=2, clean=False)))
+    fires_after(world, 50)
+
+
+def test_damping_of_the_alternative_and_recovery_from_a_total_outage_are_excluded():
+    """Safety rules 4.7 and 4.9."""
+    world = healthy(balancer(WWW, A, B, endpoint(f"tcp://{C}:80", priority=1), up_after_s=60))
+    world.vote_all("down")
+    world.wait(100)
+    world.vote_all({B: "up"})
+    world.wait(65)
+    assert A in world.dns(WWW)
+    assert blocked(world) == []
+    stays_quiet(world)
+    world.vote_all({B: "down", C: "up"})
+    stays_quiet(world)
+    assert world.dns(WWW) == (C,)
