@@ -244,3 +244,21 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
         for key, row in scene.rows.items():
             if row.severity == "critical" and scene.mono - since[key] > PAUSE_S + BURST_S_MAX:
                 assert told.get(key, told.get((key[0], "more"))) == "critical"
+
+
+@pytest.mark.parametrize("effect", [("zone-error", "example.org"), ("failover-blocked", "www")])
+def test_later_effect_of_a_notified_cause_is_not_notified_again(scene, effect) -> None:
+    cause = ("server-silent", "the DNS server")
+    scene.begin(cause)
+    assert len(scene.wait(CALM_S + 1)) == 1
+    scene.rows[effect] = scene.rows[cause]
+    assert scene.wait(300) == []
+    scene.end(cause, effect)
+    assert scene.wait(300) == ["resolved the DNS server: server-silent"]
+
+
+def test_critical_effect_of_a_notified_warning_is_notified(scene) -> None:
+    scene.begin(SILENT, severity="warning")
+    assert len(scene.wait(WARNING_S + 1)) == 1
+    scene.rows[DOWN] = scene.rows[SILENT]._replace(severity="critical")
+    assert len(scene.wait(CALM_S + 1)) == 1

@@ -19,6 +19,7 @@ from dnslb.decide.explanations import plural
 from dnslb.model.current_time import Now
 from dnslb.model.notified_incidents import Incident
 from dnslb.model.status import (
+    FAILOVER_BLOCKED,
     MORE,
     OUTAGE,
     SEVERITIES,
@@ -146,6 +147,7 @@ class IncidentLog:
         """Update the incidents from ``rows``, the complete set of currently firing alerts."""
         self._rows = rows
         self._add_warnings()
+        self._add_effects()
         known = self._known()
         if self._undelivered is not None:
             untold = tuple(
@@ -267,6 +269,33 @@ class IncidentLog:
             warnings = tuple((*key, WARNING) for key in related)
             told.append(replace(incident, problems=incident.problems + warnings))
         self.told = tuple(told)
+
+    def _add_effects(self) -> None:
+        """Attach new alerts to the notified incident that already describes their cause.
+
+        An outage that takes down further names is notified again, because its impact has changed.
+        """
+        known = self._known()
+        new = {
+            key: row
+            for key, row in self._rows.items()
+            if _notified_severity(known, key) is None
+            and (row.kind != OUTAGE or key[0] == FAILOVER_BLOCKED)
+        }
+        told = []
+        for incident in self.told if new else ():
+            described = {
+                (row.kind, row.subject, covered)
+                for kind, subject, severity in incident.problems
+                if (row := self._rows.get((kind, subject))) is not None
+                for covered in (severity, WARNING)
+            }
+            keys = [
+                k for k, row in new.items() if (row.kind, row.subject, row.severity) in described
+            ]
+            effects = tuple((*key, new.pop(key).severity) for key in keys)
+            told.append(replace(incident, problems=incident.problems + effects))
+        self.told = tuple(told) or self.told
 
     # -------------------------------------------------------------------------------- what is new
 
