@@ -20,15 +20,15 @@ RUN = HelpPage(
 )
 INIT = HelpPage(
     "init",
-    "NAME[:PORT|/PATH]... [-o FILE] [--owner-id ID] [PROVIDER FLAGS]",
+    "NAME[:PORT][/PATH]... [-o FILE] [--owner-id ID] [PROVIDER FLAGS]",
     "generate a configuration from existing DNS records",
     "Generate a configuration for names that are already in DNS, then run 'dnslb plan' with it, "
     "which should show no changes. DNS is not modified.\n\n"
     "It looks for each zone on this machine's name servers first, and then in DNS. It probes each "
     "address as a client would. For a website, it looks for a request that reaches the "
-    "application; to specify the health endpoint yourself, give NAME/PATH. For another service, "
-    "give NAME:PORT. To choose the DNS provider yourself, give --provider and its flags (see "
-    "'dnslb run --help').",
+    "application; to specify the health endpoint yourself, give NAME/PATH. For another port or "
+    "service, give NAME:PORT. To choose the DNS provider yourself, give --provider and its flags "
+    "(see 'dnslb run --help').",
     ("dnslb init www.example.org mail.example.org:25 -o dnslb.toml",),
     (options.OUTPUT, options.INIT_OWNER_ID),
     takes_daemon_flags=True,

@@ -17,6 +17,10 @@ _ORIGIN_TEXTS: Mapping[OriginNote, str] = {
     "became-file": "has changed to a static file, so the application may be down",
     "proxy": "comes from the web server itself, so no application is checked",
 }
+LOGIN_ADVICE = (
+    "set user and password (without HTTPS, also write the endpoints as http:// URLs), or check a "
+    "path that is exempt from the login"
+)
 
 
 def describe_origin(note: OriginNote, endpoints: str, status: int = 0) -> str:
@@ -26,7 +30,7 @@ def describe_origin(note: OriginNote, endpoints: str, status: int = 0) -> str:
     return f"the {f'{status} ' if status else ''}response of {endpoints} {_ORIGIN_TEXTS[note]}"
 
 
-def origin_advice(note: OriginNote, monitors: Collection[Monitor]) -> str:
+def origin_advice(note: OriginNote, monitors: Collection[Monitor], status: int = 0) -> str:
     """Return how to make ``monitors`` reach the application, beyond what they already do."""
     is_auto_detected = all(map(is_page_check, monitors))
     paths = [one.path or "/" for one in monitors if not is_options_check(one)]
@@ -40,9 +44,21 @@ def origin_advice(note: OriginNote, monitors: Collection[Monitor]) -> str:
             'set options-path = "/" to also send an OPTIONS request, which most caches forward; '
             f"alternatively, {unique}"
         )
+    login = "correct the check's credentials" if any(map(_logs_in, monitors)) else LOGIN_ADVICE
+    if status == 401:
+        return login
+    advice = "unless the site is static, check a path that the application answers"
     if is_auto_detected and set(paths) <= {"/"}:
-        return 'unless the site is static, set path to a page of the application, such as "/health"'
-    return "unless the site is static, check a path that the application answers"
+        advice = (
+            'unless the site is static, set path to a page of the application, such as "/health"'
+        )
+    # Agents do not report the status, so the response may be a 401.
+    return f"{advice}; behind a login, {login}" if note == "proxy" and not status else advice
+
+
+def _logs_in(monitor: Monitor) -> bool:
+    headers = monitor.http.headers if monitor.http else ()
+    return any(name.lower() == "authorization" for name, _ in headers)
 
 
 def checked_url(monitor: Monitor) -> str:
@@ -88,4 +104,4 @@ def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNo
         urls = f"{first} (and {len(rest)} other URL{'s' * (len(rest) > 1)})" if rest else first
         related = [one for key, some in groups.items() if key[0] == note for one in some]
         related = [one for one in related if one in monitors or is_options_check(one)]
-        yield note, f"{describe_origin(note, urls, status)}; {origin_advice(note, related)}"
+        yield note, f"{describe_origin(note, urls, status)}; {origin_advice(note, related, status)}"

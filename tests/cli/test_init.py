@@ -40,7 +40,7 @@ PLACE = ZoneLocation("example.org", "named on this machine", (NameServer("127.0.
         ([], "expected at least one name"),
         (["https://www.example.org:80/x"], "is a URL: give only the DNS name, www.example.org"),
         (["www.example.org/a b"], "'/a b': expected a URL path such as /health"),
-        (["www.example.org:8080/health"], "give a port or a path, not both"),
+        (["www.example.org:x/health"], "expected a port from 1 to 65535"),
         (["www.example.org/a", "www.example.org/b"], "www.example.org is given twice"),
         (["192.0.2.1/health"], "192.0.2.1 is an IP address"),
         (["www"], "add its domain, as in www.example.org"),
@@ -121,7 +121,7 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
         "api.example.org": {"endpoints": [A], "path": "/ready"},
         "www.example.org": [A],
     }
-    assert "1 of 1 server healthy. GET /up returns 200" in text_of(*sites)
+    assert "1 of 1 server healthy. The check sends GET /up (returns 200)" in text_of(*sites)
 
 
 def test_names_that_need_manual_input_get_an_explanation() -> None:

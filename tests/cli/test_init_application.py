@@ -14,6 +14,7 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.cli.init import service_probe
 from dnslb.cli.init.application_check import (
     REQUESTS_MAX,
     ApplicationCheck,
@@ -21,13 +22,14 @@ from dnslb.cli.init.application_check import (
     Send,
     find_application_check,
 )
-from dnslb.cli.init.application_report import describe_application_check
+from dnslb.cli.init.service_probe import choose_check
 from dnslb.cli.init.web_probe import WebProber, WebProbeResult
 from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
 from dnslb.model.http_options import Method
 from dnslb.model.monitor import HTTP_PORTS
 from dnslb.net.http.client import ClientResponse
 from dnslb.sources.prober.checks import http
+from tests.cli.test_init_report import describe_application_check
 from tests.doubles.nginx import free_ports, nginx
 
 A, B = "127.0.0.1", "127.0.0.2"
@@ -76,6 +78,14 @@ LAYOUTS = {
     "unknown-host": ("return 400 unknown;", ""),
     "default-page": (f"index welcome.html; location /api/ {{ {PROXY} }}", "/api/health"),
     "login": ("auth_basic x; auth_basic_user_file /dev/null;", ""),
+    "login-with-exempt-path": (
+        f"auth_basic x; auth_basic_user_file none; location = /up {{ auth_basic off; {PROXY} }}",
+        "/up",
+    ),
+    "file-without-etag": (
+        f"etag off; add_header Cache-Control no-store; {SINGLE_PAGE} location /readyz {{{PROXY}}}",
+        "/readyz",
+    ),
 }
 
 
@@ -85,13 +95,13 @@ class Application(BaseHTTPRequestHandler):
     stopped: frozenset[str] = frozenset()
 
     def do_GET(self) -> None:
-        host = self.headers["Host"]
+        host = self.headers["Host"].partition(":")[0]
         if host in self.stopped:
             return
         status = 404
         self.path = self.path.partition("?")[0]
         if self.path in ("/", LAYOUTS[host][1]):
-            status = 200 if self.command == "GET" else 405
+            status = 200 if self.command == "GET" or host == "file-without-etag" else 405
         if host in ("rpc", "bad-request") and self.path != LAYOUTS[host][1]:
             status = 400
         # The front page is larger than what the search reads.
@@ -174,6 +184,8 @@ def is_healthy(way: AutoCheck, layout: str, keys: Keys) -> bool:
         ("script-in-worker", Keys("", "/backend/empty.php")),
         ("well-known", Keys("", "/dav/")),
         ("cors-with-query-cache", Keys("/?dnslb-unique")),
+        ("login-with-exempt-path", Keys("/up")),
+        ("file-without-etag", Keys("/readyz")),
     ],
 )
 def test_chosen_check_passes_until_the_application_stops(
@@ -195,8 +207,8 @@ def test_without_such_a_check_init_says_that_only_the_web_server_is_checked(
     found = search(way, layout)
     assert keys_of(found) == Keys()
     text = describe_application_check(found)
-    is_evident = layout != "fixed-response"
-    assert text.startswith("Only the web server is checked" if is_evident else "dnslb could not")
+    assert ("Only the web server is checked" in text) == (layout not in ("fixed-response", "login"))
+    assert "cannot confirm that the check reaches the application" in text
     assert ("set user and password" in text) == (layout == "login")
 
 
@@ -230,11 +242,49 @@ def test_search_continues_if_the_requested_page_does_not_work(
     assert not result.lost
 
 
-def test_report_names_the_request_the_response_and_what_it_proves(way: AutoCheck) -> None:
+@pytest.mark.parametrize("path", ["", "/health"])
+def test_login_is_reported_with_advice_that_ends_it(way: AutoCheck, path: str) -> None:
+    text = describe_application_check(search(way, "login", path))
+    assert "set user and password" in text
+    assert "health endpoint" not in text
+
+
+@pytest.mark.parametrize(
+    ("layout", "given", "path", "method"),
+    [
+        ("single-page", "", "/api/health", None),
+        ("prefix-in-script", "", "/shop/v3/health", "OPTIONS"),
+        ("cache", "", "/health", "OPTIONS"),
+        ("proxy", "/healthz", "/healthz", None),
+    ],
+)
+async def test_site_on_another_port_is_searched_in_the_same_way(
+    way: AutoCheck,
+    monkeypatch: pytest.MonkeyPatch,
+    layout: str,
+    given: str,
+    path: str,
+    method: str | None,
+) -> None:
+    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
+    check = await choose_check(layout, [A, B], way.port, given, WebProber({}))
+    assert check.url(A, way.port) == f"http://{A}:{way.port}{path}"
+    assert check.keys.get("method") == method
+
+
+async def test_given_path_that_does_not_exist_is_not_accepted_as_healthy(
+    way: AutoCheck, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
+    check = await choose_check("proxy", [A], way.port, "/helth", WebProber({}))
+    assert not check.is_usable
+    assert "GET /helth fails on every server" in check.coverage
+
+
+def test_report_names_the_requests_and_claims_nothing_without_evidence(way: AutoCheck) -> None:
     text = describe_application_check(search(way, "cache"))
-    assert text.startswith("GET /health returns 200 (text/html)")
-    assert "should fail when the application stops" in text
-    assert "OPTIONS /health returns 405" in text
+    assert "sends GET /health (returns 200, text/html), and OPTIONS /health (returns 405" in text
+    assert "cannot confirm that the check reaches the application" in text
 
 
 @pytest.mark.parametrize(
@@ -286,7 +336,7 @@ def test_options_is_not_chosen_if_one_working_server_rejects_it(
 
     found = simulate(send, A, B)
     assert keys_of(found) == Keys("/health")
-    assert "no cache stores this path" in describe_application_check(found)
+    assert "no cache stores /health" in describe_application_check(found)
 
 
 @pytest.mark.parametrize("outage", [respond(502), respond(503), "timeout"])
@@ -352,7 +402,7 @@ def test_response_that_may_be_fixed_is_checked_but_reported_as_uncertain() -> No
 
     found = simulate(send, A)
     assert keys_of(found) == Keys("", "/api/dnslb-check")
-    assert "cannot tell whether the application" in describe_application_check(found)
+    assert "may be a fixed one of the web server" in describe_application_check(found)
 
 
 def test_given_path_is_never_followed_by_advice_to_set_it() -> None:
@@ -363,8 +413,8 @@ def test_given_path_is_never_followed_by_advice_to_set_it() -> None:
 
     found = trio.run(find_application_check, send, [A], "/dav/", "example.org")
     text = describe_application_check(found)
-    assert text.startswith("GET /dav/ returns 302")
-    assert "set path" not in text
+    assert "GET /dav/ (returns 302" in text
+    assert "set the check's path" not in text
 
 
 def test_search_sends_the_proxy_header_if_the_server_expects_it(

@@ -52,6 +52,18 @@ async def test_cname_becomes_a_load_balancer_with_its_current_target(
     assert [(one.label, one.monitor.expect) for one in lb.endpoints] == [(url, expect)]
 
 
+async def test_path_on_another_port_is_checked_over_http(monkeypatch):
+    async def check_once(monitor: Monitor, _context: object) -> CheckResult:
+        return SUCCESS if (monitor.protocol, monitor.port) == ("http", 8080) else status(400)
+
+    monkeypatch.setattr(cname_probe, "check_once", check_once)
+    assert await cname_probe.probe_target(NAME, ALIAS, 8080, "/up") == (
+        f"http://{ALIAS}:8080/up",
+        {},
+        "",
+    )
+
+
 async def test_target_that_fails_its_check_is_commented_out(monkeypatch):
     text = await generated(monkeypatch, ExistingRecords(alias=ALIAS), https=status(403))
     assert '# record = "CNAME"' in text

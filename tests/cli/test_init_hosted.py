@@ -14,9 +14,10 @@ import trio
 
 from dnslb.cli.init import survey
 from dnslb.cli.init.credentials import with_credentials_file
+from dnslb.cli.init.findings import describe_findings
 from dnslb.cli.init.hosted_services import detect_hosted_service
 from dnslb.cli.init.local_servers import LocalNameServers
-from dnslb.cli.init.render import describe_findings, render_config
+from dnslb.cli.init.render import render_config
 from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
 from dnslb.cli.main import run
 from dnslb.config.load import load_config

@@ -1,13 +1,87 @@
 """What ``dnslb init`` says about the check that it chose for a website."""
 
-from types import SimpleNamespace
+from __future__ import annotations
+
+import sys
+
+import pytest
 
 from dnslb.cli.init.application_check import ApplicationCheck, Evidence
-from dnslb.cli.init.application_report import describe_application_check
+from dnslb.cli.init.dns_queries import ExistingRecords
+from dnslb.cli.init.findings import UNCONFIRMED, describe_findings, print_findings
+from dnslb.cli.init.render import render_config
+from dnslb.cli.init.survey import SurveyedName
+from dnslb.cli.init.web_probe import WebProbeResult
+from dnslb.cli.init.zone_location import ZoneLocation
+from dnslb.model.auto_checks import AutoCheck, DetectionResult
+from dnslb.model.http_options import Method
+from dnslb.net.http.client import ClientResponse
+
+ADDRESS = "192.0.2.1"
+PHP = {"x-powered-by": "PHP/8.2"}
+
+
+def website(found: ApplicationCheck, name: str = "www.example.org") -> SurveyedName:
+    seen = (DetectionResult("http", ADDRESS, 200),)
+    place = ZoneLocation("example.org", "", (), {"provider": "file"})
+    visit = WebProbeResult(seen, AutoCheck("http", 80), application=found)
+    return SurveyedName(name, place, ExistingRecords((ADDRESS,)), visit=visit)
+
+
+def describe_application_check(found: ApplicationCheck) -> str:
+    return describe_findings(website(found))
+
+
+def evidence(method: Method, headers: dict[str, str]) -> Evidence:
+    return Evidence(method, "/", ClientResponse(200, headers, b""))
 
 
 def test_report_says_that_a_missing_front_page_counts_as_healthy():
-    options = Evidence("OPTIONS", "/api/dnslb-check", SimpleNamespace(status=501, headers={}))
+    options = evidence("OPTIONS", {})
     for status in (200, 404):
         report = describe_application_check(ApplicationCheck(options=options, front_status=status))
         assert ("The front page returns 404" in report) == (status == 404)
+
+
+@pytest.mark.parametrize(
+    ("found", "is_confirmed"),
+    [
+        (ApplicationCheck(options=evidence("OPTIONS", PHP)), True),
+        (ApplicationCheck(options=evidence("OPTIONS", {"server": "gunicorn"})), True),
+        (ApplicationCheck(options=evidence("OPTIONS", {"x-powered-by": "Express"})), False),
+        (ApplicationCheck(options=evidence("OPTIONS", {})), False),
+        (ApplicationCheck(health=evidence("GET", PHP)), False),
+        (ApplicationCheck(options=evidence("OPTIONS", PHP), has_login=True), False),
+        (ApplicationCheck(options=evidence("OPTIONS", PHP), routes={"/api": ""}), False),
+    ],
+)
+def test_application_is_claimed_only_on_positive_evidence(found, is_confirmed):
+    report = describe_application_check(found)
+    assert ("An application answers" in report) == is_confirmed
+    assert (UNCONFIRMED in report) != is_confirmed
+    assert "watch dnslbctl status" in report
+
+
+def test_unchecked_upstream_is_named():
+    found = ApplicationCheck(options=evidence("OPTIONS", {}), routes={"/": "a", "/api": "b"})
+    assert "forwards /api, which dnslb does not check" in describe_application_check(found)
+
+
+def test_paragraph_for_several_names_appears_once(capsys):
+    sites = [website(ApplicationCheck(), f"{label}.example.org") for label in "ab"]
+    print_findings(sites)
+    comments = " ".join(line.removeprefix("# ") for line in render_config(sites).splitlines())
+    for text in (capsys.readouterr().err, comments):
+        assert text.count(UNCONFIRMED) == 1
+        assert f"warning: a.example.org, b.example.org: {UNCONFIRMED}" in text
+
+
+@pytest.mark.parametrize("no_color", ["", "1"])
+def test_warning_is_coloured_on_a_terminal(capsys, monkeypatch, no_color):
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setenv("NO_COLOR", no_color)
+    print_findings([website(ApplicationCheck())])
+    summary, _, rest = capsys.readouterr().err.partition("\n")
+    assert summary.startswith("http://www.example.org/: 1 of 1")
+    assert rest.startswith("warning:" if no_color else "\x1b[1;33mwarning:")

@@ -13,7 +13,8 @@ import trustme
 
 from dnslb.cli.init import service_probe
 from dnslb.cli.init.dns_queries import ExistingRecords
-from dnslb.cli.init.render import describe_findings, render_config
+from dnslb.cli.init.findings import UNCONFIRMED, describe_findings
+from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName, choose_service_checks
 from dnslb.cli.init.zone_location import ZoneLocation
 from tests.daemon.test_delivery import serving
@@ -30,8 +31,8 @@ PLACE = ZoneLocation("example.org", "", (), {"provider": "file"})
 QUIET = {"interval": 10, "timeout": 3}
 
 
-async def surveyed(port: int) -> SurveyedName:
-    site = SurveyedName("a.example.org", PLACE, ExistingRecords(("127.0.0.1",)), port)
+async def surveyed(port: int, path: str = "") -> SurveyedName:
+    site = SurveyedName("a.example.org", PLACE, ExistingRecords(("127.0.0.1",)), port, path=path)
     return (await choose_service_checks([site]))[0]
 
 
@@ -80,6 +81,8 @@ async def test_greeting_selects_the_check_on_any_port(
         site = await surveyed(port)
     assert written(site) == (scheme, keys)
     assert (" 10 s " in describe_findings(site)) == ("interval" in keys)
+    assert UNCONFIRMED in describe_findings(site)
+    assert ("A mail proxy" in describe_findings(site)) == (scheme in ("smtp", "imap"))
 
 
 @pytest.mark.parametrize(
@@ -133,7 +136,7 @@ async def test_html_without_any_http_response_gets_no_http_check() -> None:
 @pytest.mark.usefixtures("no_waiting")
 async def test_web_server_on_another_port_gets_an_http_check() -> None:
     async with endpoints.serving(responding(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
-        keys = {**QUIET, "host-header": f"a.example.org:{port}", "expect": [401, 401]}
+        keys = {**QUIET, "host-header": f"a.example.org:{port}", "expect": [200, 299, 401, 401]}
         assert written(await surveyed(port)) == ("http", keys)
 
 
@@ -165,7 +168,9 @@ async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: boo
 @pytest.mark.parametrize(
     ("response", "note"),
     [
-        pytest.param(RECORDED["mysql"][3], "detects a stopped or hung server", id="account"),
+        pytest.param(
+            RECORDED["mysql"][3], "with a MySQL login. dnslb cannot confirm", id="account"
+        ),
         pytest.param(MYSQL_DENIED, "for up to 5 minutes", id="refused"),
         pytest.param(b"\x17\0\0\x02\xff\x15\x04#28000ProxySQL Error", "pooler", id="proxysql"),
     ],
@@ -197,6 +202,13 @@ async def test_unresponsive_service_gets_no_check_because_it_may_be_a_hung_mysql
     assert site.is_uncheckable
     assert "may be hung" in describe_findings(site)
     assert tomllib.loads(render_config([site]))["lb"] == {}
+
+
+async def test_path_on_a_port_without_http_gets_no_check() -> None:
+    async with endpoints.serving(lambda stream: stream.send_all(RECORDED["ssh"][1])) as port:
+        site = await surveyed(port, "/health")
+    assert site.is_uncheckable
+    assert "/health cannot be checked" in describe_findings(site)
 
 
 async def test_unknown_port_without_tcp_gets_no_check_and_points_to_exec() -> None:

@@ -14,7 +14,7 @@ from dnslb.cli.init.app_path_candidates import (
     referenced_paths,
     source_files,
 )
-from dnslb.cli.init.proxied_paths import find_proxied_paths
+from dnslb.cli.init.proxied_paths import find_proxied_paths, unchecked_paths
 
 HOST = "www.example.org"
 
@@ -96,4 +96,20 @@ def test_proxied_paths_come_from_the_configuration_of_the_running_server(
     (tmp_path / "proc/7/cmdline").write_text(f"{command}{tmp_path}/main\0")
     (tmp_path / "main").write_text(f"{include}\ninclude main\ninclude missing")
     (tmp_path / "sites/www").write_text(text)
-    assert find_proxied_paths(HOST, tmp_path / "proc") == ["/one/", "/two/"]
+    assert list(find_proxied_paths(HOST, tmp_path / "proc")) == ["/one/", "/two/"]
+
+
+@pytest.mark.parametrize(
+    ("checked", "unchecked"),
+    [(["/"], ("/api", "/ws")), (["/ws/health"], ("/", "/admin/")), (["/admin/", "/api/x"], ())],
+)
+def test_paths_of_other_upstreams_count_as_unchecked(
+    tmp_path: Path, checked: list[str], unchecked: tuple[str, ...]
+) -> None:
+    (tmp_path / "7").mkdir()
+    (tmp_path / "7/cmdline").write_text(f"nginx: master process nginx -c {tmp_path}/main")
+    (tmp_path / "main").write_text(
+        "server { location @app { proxy_pass http://a:1; } location /api { proxy_pass http://a:2; }"
+        " location /admin/ { proxy_pass http://a:1/x/; } location /ws { proxy_pass http://a:2/; } }"
+    )
+    assert unchecked_paths(find_proxied_paths(HOST, tmp_path), checked) == unchecked

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.response_origin import OriginNote
 from dnslb.model.response_origin_advice import PassingCheck, summarize_origins
 from dnslb.sources.prober.checks.http import request_target
@@ -32,6 +33,18 @@ def test_advice_never_names_a_setting_that_is_already_there(
     ((_, text),) = summarize_origins(checks)
     assert advised in text
     assert not_advised not in text
+
+
+@pytest.mark.parametrize("status", [401, 0])
+@pytest.mark.parametrize("logs_in", [False, True])
+def test_login_of_the_web_server_gets_advice_on_credentials(status: int, logs_in: bool) -> None:
+    headers = (("Authorization", SourcedValue("file:x", "Basic eDp5")),) * logs_in
+    server = template_endpoint("www.example.org", "192.0.2.1", http=HttpOptions(headers=headers))
+    ((_, text),) = summarize_origins(
+        [PassingCheck(server.address, server.monitor, "proxy", status)]
+    )
+    assert ("correct the check's credentials" if logs_in else "set user and password") in text
+    assert ("set path" in text) == (status != 401)
 
 
 def test_only_a_path_with_the_unique_parameter_changes_between_requests() -> None:

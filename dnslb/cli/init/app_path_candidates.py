@@ -56,10 +56,14 @@ _ASSET_DIRECTORY = re.compile(
 
 
 def same_origin_path(reference: str, host: str, base: str = "/") -> str | None:
-    """Return the path of a reference on the page ``base``; None if it leads away from ``host``."""
+    """Return the path of a reference on the page ``base``; None if it leads away from ``host``,
+    which may include a port.
+    """
     try:
+        site = urlsplit(f"http://{host}")
         url = urlsplit(urljoin(f"http://{host}{base}", reference))
-        is_here = url.hostname == host.lower() and url.port in (None, 80, 443)
+        ports = (site.port,) if site.port not in (None, 80, 443) else (None, 80, 443)
+        is_here = url.hostname == site.hostname and url.port in ports
     except ValueError:
         return None
     path = url.path or "/"

@@ -18,6 +18,14 @@ _NGINX_ETAG = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
 _MAX_AGE = re.compile(r"max-?age=0*[1-9]", re.IGNORECASE)
 _PRIVATE = re.compile(r"no-store|no-cache|private", re.IGNORECASE)
 _APPLICATION_HEADER = re.compile(r"x-powered-by|x-runtime|dav|etag|content-language|.*-version")
+_RUNTIMES = {
+    "Server": re.compile(r"gunicorn|uvicorn|Werkzeug|WSGIServer|waitress|daphne|hypercorn"),
+    "X-Powered-By": re.compile(r"PHP|Next\.js|Phusion Passenger"),
+    "X-Runtime": re.compile(r"[0-9.]{1,20}"),
+}
+"""Headers of application runtimes. Express, Kestrel and Jetty are absent: gateways use them too."""
+_LOGIN_URL = re.compile(r"log[_-]?[io]n|sign[_-]?in|auth|sso|saml", re.IGNORECASE)
+_LOGIN_PAGE = re.compile(rb"(log|sign)[ _-]?in", re.IGNORECASE)
 
 
 def is_web_server(response: ClientResponse) -> bool:
@@ -54,6 +62,22 @@ def forbids_caching(response: ClientResponse) -> bool:
 def has_application_headers(response: ClientResponse) -> bool:
     """Return whether a response has headers that frameworks set and fixed responses lack."""
     return any(map(_APPLICATION_HEADER.fullmatch, response.headers))
+
+
+def runtime_header(response: ClientResponse) -> str:
+    """Return the header which shows that an application's runtime sent a response, or ""."""
+    for name, pattern in _RUNTIMES.items():
+        if match := pattern.match(response.headers.get(name.lower(), "")):
+            return f"{name}: {match[0]}"
+    return ""
+
+
+def asks_for_login(response: ClientResponse) -> bool:
+    """Return whether a response demands credentials, or is or leads to a login page."""
+    if 300 <= response.status < 400:
+        return bool(_LOGIN_URL.search(response.headers.get("location", "")))
+    is_login_page = response.status == 403 and bool(_LOGIN_PAGE.search(response.body))
+    return response.status == 401 or is_login_page
 
 
 def is_same(one: ClientResponse, other: ClientResponse | None) -> bool:

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import secrets
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
 import trio
@@ -31,6 +31,7 @@ from dnslb.cli.init.app_path_candidates import (
 )
 from dnslb.cli.init.app_response_detection import (
     WRONG_REQUEST,
+    asks_for_login,
     forbids_caching,
     has_application_headers,
     is_cache_hit,
@@ -40,7 +41,9 @@ from dnslb.cli.init.app_response_detection import (
     is_same,
     is_script_output,
     is_web_server,
+    runtime_header,
 )
+from dnslb.cli.init.proxied_paths import unchecked_paths
 from dnslb.model.auto_checks import PAGE, UNKNOWN_HERE
 from dnslb.model.http_cache_busting import has_unique_query, with_unique_query
 from dnslb.model.http_options import Method
@@ -109,7 +112,7 @@ Failure = Literal["timeout", "error"]
 Send = Callable[[str, Method, str], Awaitable[ClientResponse | Failure]]
 """Sends one request, given the address, the method and the path. It follows no redirect."""
 Obstacle = Literal[
-    "login", "rate-limit", "servers-differ", "unfinished", "not-application", "constant", "cache"
+    "rate-limit", "servers-differ", "unfinished", "not-application", "constant", "cache"
 ]
 
 
@@ -153,6 +156,52 @@ class ApplicationCheck:
     """Whether the front page, or the given path, evidently comes from the web server itself."""
     front_status: int = 0
     """The status of the front page; 0 if there was no response."""
+    front: ClientResponse | None = field(default=None, compare=False)
+    has_login: bool = False
+    """Whether the front page, or the given path, asks for a login."""
+    routes: Mapping[str, str] = field(default_factory=dict)
+    """The paths that a web server on this machine forwards, with their upstreams."""
+
+    @property
+    def requests(self) -> tuple[Evidence, ...]:
+        return tuple(filter(None, (self.health, self.options)))
+
+    @property
+    def proof(self) -> str:
+        """The header which shows that an application answers the check; "" if there is none.
+
+        Only OPTIONS counts, since a cache may replay the headers of a GET without any sign.
+        """
+        if self.options is None or self.is_behind_login:
+            return ""
+        return runtime_header(self.options.response)
+
+    @property
+    def is_behind_login(self) -> bool:
+        """Whether the site asks for a login, and no health endpoint is known to be exempt."""
+        health = self.health
+        is_exempt = health and not health.may_be_fixed and 200 <= health.response.status < 300
+        return self.has_login and not is_exempt
+
+    @property
+    def unchecked(self) -> tuple[str, ...]:
+        """The forwarded paths whose upstream may receive no check."""
+        page = self.health.path if self.health else self.given_path or "/"
+        return unchecked_paths(self.routes, [page, *(one.path for one in self.requests)])
+
+    def as_single_request(self) -> ApplicationCheck:
+        """Return the result for an endpoint URL, which cannot send both GET and OPTIONS."""
+        if self.options is None:
+            return self
+        page = self.health
+        if page is None and self.given_path:
+            return replace(self, options=None)
+        if page is None and self.front is not None and self.options.path == "/":
+            page = Evidence("GET", "/", self.front)
+        if page is None or _may_be_stored(page.response, is_given=bool(self.given_path)):
+            return replace(self, health=None)
+        # GET detects more, since OPTIONS may skip the application's handler.
+        return replace(self, health=page, options=None)
 
     @property
     def expect(self) -> tuple[int, ...]:
@@ -176,12 +225,16 @@ class ApplicationCheck:
             keys["expect"] = list(self.expect)
         if self.options:
             keys["options-path"] = self.options.path
-        if self.limits_rate:
-            # A server that limits its request rate would respond to extra requests with 503, so
-            # turn them off. By default, dnslb sends a second check at once to confirm a recovery,
-            # and to test whether the server can spare an idle connection.
-            keys |= {"rise": 1, "hold": False}
-        return keys
+        return keys | self.rate_limit_keys
+
+    @property
+    def rate_limit_keys(self) -> dict[str, object]:
+        """The TOML keys that turn off extra requests, to which a rate limit would return 503.
+
+        By default, dnslb sends a second check at once to confirm a recovery, and to test whether
+        the server can spare an idle connection.
+        """
+        return {"rise": 1, "hold": False} if self.limits_rate else {}
 
 
 class _BudgetSpent(Exception):
@@ -189,13 +242,17 @@ class _BudgetSpent(Exception):
 
 
 async def find_application_check(
-    send: Send, servers: Sequence[str], path: str = "", host: str = "", proxied: Sequence[str] = ()
+    send: Send,
+    servers: Sequence[str],
+    path: str = "",
+    host: str = "",
+    proxied: Mapping[str, str] = {},
 ) -> ApplicationCheck:
     """Search ``servers`` for requests that reach the application rather than only its web server.
 
     All of ``servers`` must already respond to requests for the site ``host``. ``path`` is
     the health path that the operator has chosen, if any. ``proxied`` are the paths that a web
-    server on this machine forwards to an application.
+    server on this machine forwards, with their upstreams.
     """
     search = _Search(send, servers, path, host, proxied)
     with trio.move_on_after(SEARCH_S_MAX):
@@ -213,13 +270,19 @@ class _Search:
     """The state of the search for one name. Each request is sent once, and then remembered."""
 
     def __init__(
-        self, send: Send, servers: Sequence[str], given_path: str, host: str, proxied: Sequence[str]
+        self,
+        send: Send,
+        servers: Sequence[str],
+        given_path: str,
+        host: str,
+        proxied: Mapping[str, str],
     ) -> None:
         self._send = send
         self._servers = servers
         self._given_path = given_path
         self._host = host
-        self._proxied = list(filter(is_safe_prefix, proxied))[:PREFIXES_MAX]
+        self._routes = proxied
+        self._proxied = [p for p in proxied if p != "/" and is_safe_prefix(p)][:PREFIXES_MAX]
         self._control_path = f"/dnslb-{secrets.token_hex(6)}"
         self._responses: dict[tuple[str, Method, str], ClientResponse | Failure] = {}
         self._requests: Counter[str] = Counter()
@@ -227,7 +290,10 @@ class _Search:
         self._pauses: Counter[str] = Counter()
         self._obstacle: Obstacle | None = None
         self._is_static = False
-        self._front_status = 0
+        self._has_login = False
+        self._front: ClientResponse | None = None
+        # The first health path whose response may be a fixed one of the web server.
+        self._doubtful_health: Evidence | None = None
         # The prefixes at which an application responded to GET, but not to OPTIONS.
         self._reached: dict[str, None] = {}
         # Whether a server has returned 503 only because requests came too fast.
@@ -242,21 +308,21 @@ class _Search:
         """Search ``server`` for requests that reach the application, and verify them on the other
         servers.
         """
-        front = await self._probe(server, "GET", "/")
-        self._front_status = front.status if front else 0
-        is_bare = front is not None and is_web_server(front)
-        needs_login = front is not None and front.status == 401 and is_bare
-        self._is_static = is_bare
-        if needs_login and not self._given_path and not self._proxied:
-            return self.result(None, None, "login")
+        front = self._front = await self._probe(server, "GET", "/")
+        is_bare = front is not None and await self._is_web_server(server, "/", front)
         pages = await self._follow(server, self._given_path or "/")
-        self._is_static = bool(pages) and all(is_web_server(page) for _, page in pages)
+        self._is_static = bool(pages) and all(
+            [await self._is_web_server(server, *p) for p in pages]
+        )
+        self._has_login = any(asks_for_login(page) for _, page in pages)
         if self._given_path:
             health = await self._judge_given_path(server, pages)
         else:
             health = await self._find_health_path(server, HEALTH_PATHS)
         if health is not None and is_bare and not is_cacheable(health.response):
             return self.result(health, None)
+        if health is None and is_bare and front and front.status == 401 and not self._proxied:
+            return self.result(self._doubtful_health, None)  # The login covers the whole site.
         paths = (health.path, *OPTIONS_PATHS) if health else OPTIONS_PATHS
         options = await self._find_options_path(server, paths, health)
         if health is None and options is None and not self._given_path:
@@ -271,7 +337,8 @@ class _Search:
             health = await self._find_last_resort(server)
         is_reached = health is not None and not _may_be_cached(health)
         options = options or (None if is_reached or self.limits_rate else self.doubtful)
-        found = self.result(health, options, "login" if needs_login else None)
+        # A response that may be fixed is still a better check than the web server's own page.
+        found = self.result(health or (None if options else self._doubtful_health), options)
         return replace(found, may_be_cached=health is not None and not (options or is_reached))
 
     def result(
@@ -287,8 +354,21 @@ class _Search:
             limits_rate=self.limits_rate,
             given_path=self._given_path,
             is_static=self._is_static,
-            front_status=self._front_status,
+            front_status=self._front.status if self._front else 0,
+            front=self._front,
+            has_login=self._has_login,
+            routes=self._routes,
         )
+
+    async def _is_web_server(self, server: str, path: str, page: ClientResponse) -> bool:
+        """Return whether ``page`` comes from the web server, which includes a file without an ETag.
+
+        For such a file, the web server rejects OPTIONS with its own error page.
+        """
+        if is_web_server(page) or "last-modified" not in page.headers:
+            return is_web_server(page)
+        options = await self._probe(server, "OPTIONS", path)
+        return options is not None and options.status == 405 and is_web_server(options)
 
     def _is_rejection(self, server: str, response: ClientResponse) -> bool:
         """Return whether ``response`` is an application's rejection of the kind of request.
@@ -318,7 +398,7 @@ class _Search:
         does not come from the web server.
         """
         for path, page in pages:
-            if not is_web_server(page):
+            if not await self._is_web_server(server, path, page):
                 is_constant = await self._is_constant(server, path, page)
                 if page.status in WRONG_REQUEST:
                     evidence = Evidence("GET", self._given_path, page, may_be_fixed=is_constant)
@@ -336,16 +416,25 @@ class _Search:
         front = await self._probe(server, "GET", prefix)
         control_path = self._control_path if prefix == "/" else prefix + UNKNOWN_PAGE
         control = await self._probe(server, "GET", control_path)
+        if control is not None and await self._is_web_server(server, control_path, control):
+            control = None  # Its own pages are ruled out below.
         for path in paths:
             response = await self._probe(server, "GET", path)
-            if response is None or not 200 <= response.status < 300 or is_web_server(response):
+            if response is None or not 200 <= response.status < 300:
                 continue
-            if is_catch_all(response, front, control):
+            if is_catch_all(response, front, control) or await self._is_web_server(
+                server, path, response
+            ):
                 continue
-            evidence = Evidence("GET", path, response)
             is_constant = await self._is_constant(server, path, response)
-            if not is_constant and await self._works_everywhere(evidence):
+            evidence = Evidence("GET", path, response, may_be_fixed=is_constant)
+            if (is_constant and self._doubtful_health) or not await self._works_everywhere(
+                evidence
+            ):
+                continue
+            if not is_constant:
                 return evidence
+            self._doubtful_health = evidence
         return None
 
     async def _is_constant(self, server: str, path: str, page: ClientResponse) -> bool:
@@ -420,14 +509,17 @@ class _Search:
         landing = [prefix for path, _ in pages for prefix in prefixes_of(path)][:1]
         prefixes = [*landing, *self._proxied, *referenced, *CONVENTIONAL_PREFIXES]
         control = await self._probe(server, "GET", self._control_path)
-        if is_top_level := control is not None and not is_web_server(control):
+        is_top_level = control and not await self._is_web_server(
+            server, self._control_path, control
+        )
+        if is_top_level:
             self._reached["/"] = None
         for prefix in dict.fromkeys(prefixes):
             if self._requests[server] > REQUESTS_MAX - _LAST_RESORT_REQUESTS:
                 break
             # A web server redirects /api to /api/, and a well-known URI to the application.
             followed = await self._follow(server, prefix)
-            reached = [(path, page) for path, page in followed if not is_web_server(page)]
+            reached = [one for one in followed if not await self._is_web_server(server, *one)]
             # Skip what the application at the top level returns for any unknown path.
             if not reached or (is_top_level and control and reached[0][1].status == control.status):
                 continue
@@ -507,7 +599,7 @@ class _Search:
         unique query if the page may be stored.
         """
         page = await self._probe(server, "GET", path)
-        if page is None or is_web_server(page):
+        if page is None or await self._is_web_server(server, path, page):
             return None
         is_dynamic = is_cacheable(page) or forbids_caching(page)
         if not is_dynamic and await self._is_constant(server, path, page):
@@ -611,6 +703,12 @@ def _is_outage(response: ClientResponse | Failure) -> bool:
 def _may_be_cached(health: Evidence) -> bool:
     is_safe = has_unique_query(health.path) or forbids_caching(health.response)
     return is_cache_hit(health.response) or not is_safe
+
+
+def _may_be_stored(page: ClientResponse, *, is_given: bool) -> bool:
+    """Return whether a cache may answer a GET request. nginx's cache shows no sign of itself."""
+    is_nginx = page.headers.get("server", "").startswith(("nginx", "openresty"))
+    return is_cacheable(page) or (is_nginx and not is_given and not forbids_caching(page))
 
 
 def _is_page(prefix: str) -> bool:

@@ -47,19 +47,21 @@ async def probe_target(name: str, alias: str, port: int, path: str) -> TargetChe
         return await check_once(endpoint.monitor, CheckContext(trust, (name,)))
 
     schemes = [one for one in ("https", "http") if port in (0, HTTP_PORTS[one])]
+    is_other_port = not schemes
+    schemes = schemes or (["https", "http"] if path else [])
     if not schemes:
         service, result = check_for_port(port), await check("tcp", port, "")
         failure = "" if result.healthy else result.message
         return TargetCheck(service.url(alias, port), service.keys, failure)
     failed = []
     for scheme in schemes:
-        url = f"{scheme}://{alias}{path or '/'}"
-        result = await check(scheme, HTTP_PORTS[scheme], path or "/")
+        url = f"{scheme}://{alias}{f':{port}' if is_other_port else ''}{path or '/'}"
+        result = await check(scheme, port or HTTP_PORTS[scheme], path or "/")
         if result.healthy:
             return TargetCheck(url, {})
         if (status := result.reason.status) in _ACCEPTED_STATUSES:
             return TargetCheck(url, {"expect": [200, 299, status, status]})
         failed.append(TargetCheck(url, {}, result.message))
-        if result.reason.kind not in ("refused", "timeout"):
+        if result.reason.kind not in ("refused", "timeout") and not is_other_port:
             break  # Do not fall back to http: the site has https, and that is what its clients use.
     return failed[0]

@@ -30,6 +30,7 @@ from dnslb.cli.init.debian_package import (
     start_command,
     with_copied_keys,
 )
+from dnslb.cli.init.findings import describe_findings, print_findings
 from dnslb.cli.init.local_servers import discover_local_servers
 from dnslb.cli.init.prompts import (
     confirm_probe_findings,
@@ -39,7 +40,7 @@ from dnslb.cli.init.prompts import (
     prompt_for_addresses,
 )
 from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS
-from dnslb.cli.init.render import describe_findings, other_owner_warning, render_config
+from dnslb.cli.init.render import other_owner_warning, render_config
 from dnslb.cli.init.survey import (
     RequestedName,
     SurveyedName,
@@ -148,6 +149,8 @@ def _emit_config(
         save_credentials(file)
     if path is None:
         print(text, end="", flush=True)
+        if not sys.stdout.isatty():  # Otherwise the comments have just shown the findings.
+            print_findings(sites)
         return text
     if for_service:
         for zone_file in {site.place.file for site in sites if site.place.file}:
@@ -155,8 +158,8 @@ def _emit_config(
         keys = {site.place.settings.get("bind-key-file") for site in sites}
         text = with_copied_keys(text, map(Path, filter(None, keys)), directory)
     _write(path, text)
-    shown = [site for site in sites if site.needs_attention or site.visit or site.service]
-    _print_to_stderr(*map(describe_findings, shown), f"Wrote {path}")
+    print_findings(sites)
+    _print_to_stderr(f"Wrote {path}")
     return text
 
 
@@ -174,12 +177,6 @@ def _parse_name_argument(word: str) -> RequestedName:
     name, colon, port = word.partition(":")
     if colon and not is_port(port):
         raise DnslbError(f"{shown}: expected a port from 1 to 65535 after the colon")
-    if colon and path:
-        raise DnslbError(
-            f"{shown}: give a port or a path, not both; a path is checked on port 443 or 80. For "
-            "another port, give NAME:PORT, and then edit the endpoints in the generated file to "
-            "http://ADDRESS:PORT/PATH"
-        )
     try:
         name = to_name(name)
     except InvalidValue as error:

@@ -9,7 +9,8 @@ import sys
 from dataclasses import replace
 
 from dnslb.cli.init.dns_queries import ExistingRecords
-from dnslb.cli.init.render import ACCEPTS, describe_findings
+from dnslb.cli.init.findings import describe_findings
+from dnslb.cli.init.render import ACCEPTS
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation
 from dnslb.decide.explanations import join_limited

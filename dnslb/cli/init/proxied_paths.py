@@ -11,7 +11,7 @@ from __future__ import annotations
 import glob
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,6 +23,7 @@ _INCLUDE = re.compile(
     re.IGNORECASE,
 )
 _NGINX_TOKEN = re.compile(r""""[^"]*"|'[^']*'|[{};]|[^\s{};]+""")
+_URL_PATH = re.compile(r"\A(\w+://(?!unix:)[^/$]+).*")
 _LEADING_WORDS = re.compile(r"\^?(/[\w./-]*)(?:\((?:\?:)?([\w./|-]+)\))?", re.ASCII)
 _CADDY_PATHS = re.compile(
     r"\b(?:reverse_proxy|php_fastcgi|handle|handle_path|route|path)((?:[ \t]+/\S*)+)"
@@ -40,13 +41,13 @@ class _Site(NamedTuple):
 
     names: str
     """Text that contains the site's host names."""
-    patterns: list[str]
-    """The path prefixes or regular expressions that are forwarded."""
+    routes: Mapping[str, str]
+    """The upstream of each forwarded path prefix or regular expression; "" if it is not known."""
 
 
 def _nginx_sites(text: str) -> Iterator[_Site]:
     for server in re.split(r"\bserver\s*\{", text)[1:]:
-        patterns: list[str] = []
+        routes: dict[str, str] = {}
         blocks: list[str] = []
         words: list[str] = []
         for token in _NGINX_TOKEN.findall(server):
@@ -57,24 +58,27 @@ def _nginx_sites(text: str) -> Iterator[_Site]:
             elif token != ";":
                 words.append(token.strip("\"'"))
                 continue
-            elif words and words[0].endswith("_pass"):
-                patterns += [one for one in blocks if one][-1:]
+            elif len(words) > 1 and words[0].endswith("_pass") and any(blocks):
+                location = [one for one in blocks if one][-1]
+                # A named location usually receives whatever is not a file, through try_files.
+                path = "/" if location.startswith("@") else location
+                routes[path] = _URL_PATH.sub(r"\1", words[1])
             words = []
-        yield _Site(" ".join(re.findall(r"\bserver_name\s([^;]*)", server)), patterns)
+        yield _Site(" ".join(re.findall(r"\bserver_name\s([^;]*)", server)), routes)
 
 
 def _caddy_sites(text: str) -> Iterator[_Site]:
     for site in re.split(r"^\}", text, flags=re.MULTILINE):
-        yield _Site(site, " ".join(_CADDY_PATHS.findall(site)).split())
+        yield _Site(site, dict.fromkeys(" ".join(_CADDY_PATHS.findall(site)).split(), ""))
 
 
 def _apache_sites(text: str) -> Iterator[_Site]:
     for site in re.split(r"</VirtualHost>", text, flags=re.IGNORECASE):
-        yield _Site(site, _APACHE_PATHS.findall(site))
+        yield _Site(site, dict.fromkeys(_APACHE_PATHS.findall(site), ""))
 
 
 def _haproxy_sites(text: str) -> Iterator[_Site]:
-    yield _Site(text, " ".join(_HAPROXY_PATHS.findall(text)).split())
+    yield _Site(text, dict.fromkeys(" ".join(_HAPROXY_PATHS.findall(text)).split(), ""))
 
 
 class _WebServer(NamedTuple):
@@ -114,9 +118,9 @@ _WEB_SERVERS = (
 )
 
 
-def find_proxied_paths(host: str, proc: Path = Path("/proc")) -> list[str]:
+def find_proxied_paths(host: str, proc: Path = Path("/proc")) -> dict[str, str]:
     """Return the paths that local web servers forward for ``host``, or for any name if no
-    configuration mentions ``host``.
+    configuration mentions ``host``. Each has its upstream, or "" if that is not known.
     """
     sites: list[_Site] = []
     seen: set[str] = set()
@@ -134,8 +138,18 @@ def find_proxied_paths(host: str, proc: Path = Path("/proc")) -> list[str]:
                         sites += server.sites(text)
     mention = re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w.-])", re.IGNORECASE)
     sites = [site for site in sites if mention.search(site.names)] or sites
-    paths = (path for site in sites for one in site.patterns for path in _literal_paths(one))
-    return list(dict.fromkeys(path for path in paths if path != "/"))
+    routes: dict[str, str] = {}
+    for pattern, upstream in (route for site in sites for route in site.routes.items()):
+        for path in _literal_paths(pattern):
+            routes.setdefault(path, upstream)
+    return routes
+
+
+def unchecked_paths(routes: Mapping[str, str], checked: Iterable[str]) -> tuple[str, ...]:
+    """Return the forwarded paths whose upstream may receive none of the ``checked`` requests."""
+    used = {max(filter(path.startswith, routes), key=len, default="") for path in checked}
+    upstreams = {routes.get(path) for path in used} - {""}
+    return tuple(path for path in routes if path not in used and routes[path] not in upstreams)
 
 
 def _literal_paths(pattern: str) -> Iterator[str]:

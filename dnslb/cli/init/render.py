@@ -5,19 +5,12 @@ from __future__ import annotations
 import json
 import sys
 import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
-from dnslb.cli.init.application_report import describe_application_check
-from dnslb.cli.init.service_check_presets import UDP_ADVICE, ServiceCheck, check_for_port
+from dnslb.cli.init.findings import Finding, findings_of, shared_findings
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
-from dnslb.decide.explanations import join_limited, plural
-from dnslb.model.auto_checks import (
-    DetectionResult,
-    describe_detection_failure,
-    detection_failure_advice,
-    template_endpoint,
-)
+from dnslb.decide.explanations import join_limited
 from dnslb.model.loadbalancer import Policy
 from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR
 
@@ -25,11 +18,6 @@ ACCEPTS = "dnslb-accept-writes"
 HOW_CLASSES_WRITE = '"How classes write" in docs/providers/octodns.md'
 COLUMNS = 100
 USUAL_TTL = Policy().ttl
-_WHY_PORT = {
-    "given": "",
-    "mail": "The port was chosen because an MX record points to this name",
-    "open": "The port is a guess; change it if clients use another one",
-}
 
 
 def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) -> str:
@@ -73,9 +61,12 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
             f"resolvers may cache a failed address for up to {ttl} s (the TTL); set ttl to lower it"
         )
         lines += _comment(text)
+    shared = shared_findings(sites)
+    for finding, names in shared.items():
+        lines += [*_comment(finding.labelled(names)), ""]
     # In TOML, the plain keys of [lb] must precede its tables.
     for site in sorted(sites, key=lambda site: bool(_keys(site))):
-        lines += _loadbalancer_lines(site)
+        lines += _loadbalancer_lines(site, shared)
     return "\n".join([*lines, ""])
 
 
@@ -109,10 +100,6 @@ def _comment(text: str) -> Iterator[str]:
     )
 
 
-def _service_check(site: SurveyedName) -> ServiceCheck:
-    return site.service or check_for_port(site.port)
-
-
 def _keys(site: SurveyedName) -> dict[str, object]:
     """Return the TOML keys of a load balancer, other than its endpoints."""
     # With this key, the name stays proxied even if both its records and dnslb's state are lost.
@@ -124,13 +111,14 @@ def _check_keys(site: SurveyedName) -> dict[str, object]:
     if site.target is not None:
         return {"record": "CNAME", **site.target.keys}
     if site.port:
-        return _service_check(site).keys
+        return site.service_check.keys
     keys: dict[str, object] = {"path": site.path} if site.path else {}
     return keys | (site.visit.keys if site.visit else {})
 
 
-def _loadbalancer_lines(site: SurveyedName) -> list[str]:
-    comment = list(_comment(describe_findings(site)))
+def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list[str]:
+    own = [one.labelled() for one in findings_of(site) if one not in shared]
+    comment = [line for text in own for line in _comment(text)]
     if site.standing.alias and site.target is None:
         return comment
     name, keys = json.dumps(site.name), _keys(site)
@@ -139,11 +127,11 @@ def _loadbalancer_lines(site: SurveyedName) -> list[str]:
     if keys:
         comment.insert(0, "")
         lines = [f"[lb.{name}]", f"endpoints = {endpoints}"]
-        why_slow = _service_check(site).why_slow if site.port else ""
+        why_slow = site.service_check.why_slow if site.port else ""
         for key, value in keys.items():
             note = f"  # {why_slow}" if why_slow and key == "interval" else ""
             lines.append(f"{key} = {json.dumps(value)}{note}")
-    is_complete = bool(site.standing.addresses) and _service_check(site).is_usable
+    is_complete = bool(site.standing.addresses) and site.service_check.is_usable
     if site.target is not None:
         is_complete = not site.target.failure
     return comment + (lines if is_complete else [f"# {line}" for line in lines])
@@ -154,71 +142,5 @@ def _endpoints(site: SurveyedName) -> Sequence[str]:
         return [site.target.url]
     addresses = site.standing.addresses
     if site.port:
-        return [_service_check(site).url(one, site.port) for one in addresses]
+        return [site.service_check.url(one, site.port) for one in addresses]
     return addresses
-
-
-def _describe_no_website(name: str, seen: Sequence[DetectionResult]) -> str:
-    """Explain why no web server of ``name`` can be checked, and what to do about it."""
-    kinds = {None if one.cause or not one.problem else one.problem.kind for one in seen}
-    if not kinds or not kinds <= {"refused", "timeout"}:
-        return f"{describe_detection_failure(name, seen)}; {detection_failure_advice(seen)}"
-    why = " or ".join(dict.fromkeys(str(one.problem) for one in seen))
-    step = f"for another port or service, run dnslb init {name}:PORT"
-    if "timeout" in kinds:
-        step = f"check the firewall, or {step}"
-    return f"no HTTP response from {name} on port 80 or 443 ({why}); {step}"
-
-
-def describe_findings(site: SurveyedName) -> str:
-    """Return a note for the operator on what was found for a name, and what to do about it."""
-    standing, name, visit = site.standing, site.name, site.visit
-    if site.target is not None:
-        if site.target.failure:
-            return (
-                f"{name} is a CNAME for {standing.alias}, but the check {site.target.url} "
-                f"failed ({site.target.failure}): enter a health check URL that works for this "
-                "target"
-            )
-        return (
-            f"{name} is a CNAME for {standing.alias}, which is healthy. To enable failover, "
-            "add a second target to its endpoints; see docs/guides/cname-targets.md"
-        )
-    if standing.alias and standing.blocker:
-        return f"{name} is an alias for {standing.alias} and cannot fail over: {standing.blocker}"
-    if standing.alias:
-        return (
-            f"{name} is a CNAME for {standing.alias}, so it cannot have address records. If "
-            f"you own {standing.alias}, run dnslb init {standing.alias}; otherwise replace the "
-            "CNAME with address records"
-        )
-    if not standing.addresses:
-        return f"{name} is not in DNS yet; add its servers' addresses to the configuration"
-    if site.port:
-        return f"{name}: {_service_check(site).describe(site.port, _WHY_PORT[site.port_is])}"
-    assert visit is not None
-    if visit.way is None or visit.way.protocol == "tcp":
-        return _describe_no_website(name, visit.seen) + (
-            f". {UDP_ADVICE}" if site.found_nothing else ""
-        )
-    own = [one for one in visit.seen if one.protocol == visit.way.protocol]
-    living = [one for one in own if one.is_working]
-    host = template_endpoint(name, own[0].host).monitor.host_header
-    url = f"{visit.way.protocol}://{host}{visit.path or site.path or '/'}"
-    text = f"{url}: {len(living)} of {plural(len(own), 'server')} healthy"
-    dead = [f"{one.host} failed ({one})" for one in own if not one.is_working]
-    text = "; ".join([text, *dead[:3]])
-    if visit.lost:
-        lost = join_limited(visit.lost, 3)
-        text += (
-            f"; {lost} served the same page for an unrelated host name, so this site may no "
-            "longer be hosted there"
-        )
-    if standing.wildcard:
-        text += (
-            f"; the name currently resolves through {standing.wildcard}, and will get its own "
-            "records"
-        )
-    if visit.application is not None:
-        text += f". {describe_application_check(visit.application)}"
-    return text

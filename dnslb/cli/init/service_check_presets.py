@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+from dnslb.cli.init.application_check import ApplicationCheck
 from dnslb.model.monitor import END_OF_INPUT
 from dnslb.model.service_protocols import POSTGRES_POOLER
 from dnslb.sources.prober.checks import mqtt, mysql, postgres
@@ -23,7 +24,10 @@ EXEC_ADVICE = 'use an exec check, such as "exec://ADDRESS/PATH/TO/PLUGIN {host}"
 UDP_ADVICE = f"For a UDP service other than DNS, {EXEC_ADVICE}"
 LOGGED = "the server logs each check"
 MAY_BE_LOGGED = "the server may log each check"
-_DEFAULT_COVERAGE = "This detects a stopped or hung server, but not login or storage failures"
+_MAIL_PROXY = (
+    "Only the greeting is checked. A mail proxy, such as nginx, sends that itself while the mail "
+    "server behind it is down; in that case, use an exec check that logs in"
+)
 _SET_EXCHANGE = "to detect that, set send and expect-text, or use an exec check"
 
 
@@ -41,10 +45,14 @@ class ServiceCheck:
     server_name: str = ""
     path: str = ""
     host_header: str = ""
-    status: int = 0
-    """The status code that an HTTP check expects; 0 accepts any 2xx."""
-    coverage: str = _DEFAULT_COVERAGE
-    """Which failures the check misses, then after "; " what the operator can do about it."""
+    expect: tuple[int, ...] = ()
+    """The status ranges that an HTTP check accepts; empty for any 2xx."""
+    application: ApplicationCheck | None = None
+    """The one request of an HTTP check, and what the search for it has shown."""
+    coverage: str = ""
+    """A warning about failures that the check misses, then after "; " what to do about it."""
+    tip: str = "The check does not detect login or storage failures"
+    """A limit that is usually acceptable."""
     is_usable: bool = True
     """False if dnslb has no way to check the service. ``coverage`` then says why."""
     is_generic: bool = False
@@ -53,6 +61,7 @@ class ServiceCheck:
     @property
     def keys(self) -> dict[str, object]:
         """The keys that the load balancer needs besides its endpoints."""
+        found = self.application or ApplicationCheck()
         keys = {
             "interval": self.why_slow and QUIET_INTERVAL_S,
             "timeout": self.why_slow and QUIET_TIMEOUT_S,
@@ -60,21 +69,22 @@ class ServiceCheck:
             "expect-text": self.expect_text,
             "server-name": self.server_name,
             "host-header": self.host_header,
-            "expect": self.status and [self.status, self.status],
+            "method": found.options and "OPTIONS",
+            "expect": list(self.expect),
         }
-        return {key: value for key, value in keys.items() if value}
+        return {key: value for key, value in keys.items() if value} | found.rate_limit_keys
 
     def url(self, address: str, port: int) -> str:
         return f"{self.scheme}://{f'[{address}]' if ':' in address else address}:{port}{self.path}"
 
     def describe(self, port: int, why_port: str) -> str:
-        """Return the note for the operator. ``why_port`` says how the port was chosen."""
+        """Return what is checked, or why nothing is. ``why_port`` says how the port was chosen."""
         if not self.is_usable:
             return self.coverage
         every = f" every {QUIET_INTERVAL_S} s" if self.why_slow else ""
         unknown = ", because its protocol was not detected" if self.is_generic else ""
         checking = f"checking port {port}{every} {self.method}{unknown}"
-        return ". ".join(filter(None, (checking, self.coverage, why_port)))
+        return ". ".join(filter(None, (checking, why_port)))
 
 
 CONNECT = ServiceCheck(
@@ -109,9 +119,9 @@ TLS = ServiceCheck(
 )
 DNS = ServiceCheck(
     "dns",
-    "with a DNS query that no cache can answer",
+    "with a DNS query for a random name",
     "each query can add an entry to a cache",
-    coverage="To also detect a missing zone or failing recursion, write each endpoint as "
+    tip="To also detect a missing zone or failing recursion, write each endpoint as "
     "dns://ADDRESS/NAME",
 )
 DNS_BY_NAME = ServiceCheck(
@@ -144,8 +154,8 @@ _TUNNELED_MYSQL = replace(
     f"{EXEC_ADVICE}",
     is_usable=False,
 )
-_IMAP = ServiceCheck("imap", "by its IMAP greeting", LOGGED)
-_SMTP = ServiceCheck("smtp", "by its SMTP greeting", LOGGED)
+_IMAP = ServiceCheck("imap", "by its IMAP greeting", LOGGED, coverage=_MAIL_PROXY)
+_SMTP = ServiceCheck("smtp", "by its SMTP greeting", LOGGED, coverage=_MAIL_PROXY)
 _SSH = ServiceCheck("ssh", "by its SSH greeting", LOGGED)
 SERVER_FIRST: Mapping[int, ServiceCheck] = {
     22: _SSH,
@@ -188,7 +198,7 @@ PING = Request(
     ServiceCheck(
         "redis",
         "with a Redis PING",
-        coverage="This detects a stopped or hung server, but not a wrong replication role",
+        tip="The check does not detect a wrong replication role, unless you set role",
     ),
     (6379, 26379),  # 26379 is Redis Sentinel
     (6380,),
@@ -244,13 +254,7 @@ ANY_RESPONSE = ServiceCheck(
     coverage="Any response counts as healthy; for a web server, use http:// or https:// endpoints",
     is_generic=True,
 )
-HTTP = ServiceCheck(
-    "http",
-    "with a GET / request",
-    MAY_BE_LOGGED,
-    path="/",
-    coverage="If / is static or cached, add the application's health path to each endpoint",
-)
+HTTP = ServiceCheck("http", "over HTTP", MAY_BE_LOGGED, path="/", tip="")
 TLS_PORTS = frozenset({443, 465, 993, 995, 5061, 5671}.union(*(r.tls_ports for r in REQUESTS)))
 _FIRST_WORD = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')
 
@@ -278,7 +282,9 @@ def check_for_greeting(sample: Sample, port: int, *, is_tls: bool) -> ServiceChe
         if greeting.startswith(b"220") and (b"SMTP" in greeting or SERVER_FIRST.get(port) is _SMTP):
             return _SMTP
     if word := _FIRST_WORD.match(greeting):
-        return ServiceCheck("tcp", "by its greeting", MAY_BE_LOGGED, expect_text=word[0].decode())
+        check = ServiceCheck("tcp", "by its greeting", MAY_BE_LOGGED, expect_text=word[0].decode())
+        is_mail = word[0] in (b"* OK", b"+OK") or b"SMTP" in greeting
+        return replace(check, coverage=_MAIL_PROXY) if is_mail else check
     return None
 
 

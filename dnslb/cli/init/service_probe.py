@@ -16,9 +16,11 @@ import trio
 
 from dnslb.cli.init import service_check_presets as catalog
 from dnslb.cli.init.service_check_presets import CONNECT, DNS, DNS_PORT, Request, ServiceCheck
+from dnslb.cli.init.web_probe import WebProber
+from dnslb.model.auto_checks import ANY_RESPONSE, AutoCheck
 from dnslb.model.endpoint_input_parsing import read_url
 from dnslb.model.http_options import HttpOptions
-from dnslb.model.monitor import Monitor
+from dnslb.model.monitor import HTTP_PORTS, Monitor
 from dnslb.model.service_protocols import service_named
 from dnslb.sources.prober.checks import dns, postgres
 from dnslb.sources.prober.checks.http import TrustStore
@@ -41,9 +43,27 @@ _HTTP_PROBE = "HEAD / HTTP/1.0\r\n\r\n"
 T = TypeVar("T")
 
 
-async def choose_check(name: str, addresses: Sequence[str], port: int) -> ServiceCheck:
-    """Probe the servers of ``name`` on ``port``, and return the best check that works."""
+async def choose_check(
+    name: str, addresses: Sequence[str], port: int, path: str, web: WebProber
+) -> ServiceCheck:
+    """Probe the servers of ``name`` on ``port``, and return the best check that works.
+
+    ``path`` is the URL path that the operator chose, if any.
+    """
     servers = _Servers(name, addresses[:SERVERS_MAX], port)
+    check = await _detect_protocol(servers)
+    if check.scheme in HTTP_PORTS:
+        return await servers.find_application(check, path, web)
+    if path and check.is_usable:
+        why = f"{path} cannot be checked, because dnslb got no HTTP response on port {port}"
+        return replace(
+            check, coverage=". ".join(filter(None, (why, check.coverage))), is_usable=False
+        )
+    return check
+
+
+async def _detect_protocol(servers: _Servers) -> ServiceCheck:
+    port = servers.port
     if port == DNS_PORT and (found := await servers.find_dns()):
         return found
     usual = catalog.check_for_port(port)
@@ -149,10 +169,10 @@ class _Servers:
                     return await self._refine(check, request)
                 # Send Host only to a server that has responded in HTTP: Redis logs it as an attack.
                 if _HTTP_STATUS.match(sample.data):
-                    return await self._find_http()
+                    return self._http()
             # Python's http.server takes junk for HTTP/0.9, and sends a page without a status line.
             if any(_HTML.match(one.data) for one in samples) and await self._responds_to_http():
-                return await self._find_http()
+                return self._http()
             if late := await self.find_by_greeting([one for one in samples if one.login]):
                 return late
         return None
@@ -163,7 +183,7 @@ class _Servers:
             return found
         # A web server may ignore a malformed request, or reject it without a status line.
         if await self._responds_to_http():
-            return await self._find_http()
+            return self._http()
         return await self.confirm(catalog.ANY_RESPONSE)
 
     async def _responds_to_http(self) -> bool:
@@ -181,23 +201,50 @@ class _Servers:
                 return replace(check, why_slow=catalog.LOGGED)
         elif request.check is catalog.POSTGRES:
             coverage = (
-                f"{check.coverage}. If a pooler such as PgBouncer is in front of the database, "
-                "only the pooler is checked"
+                "If a pooler such as PgBouncer is in front of the database, only the pooler is "
+                "checked"
             )
             check = replace(check, coverage=coverage)
         elif request is catalog.DNS_OVER_TCP and not self.is_tls:
             return await self.find_dns() or check  # DNS over TCP: clients mostly use UDP
         return self.adapt(check)
 
-    async def _find_http(self) -> ServiceCheck | None:
-        request = f"GET / HTTP/1.1\r\nHost: {self.name}:{self.port}\r\nConnection: close\r\n\r\n"
-        found = (_HTTP_STATUS.match(one.data) for one in await self.sample(request, RESPONSE_S))
-        status = min((int(match[1]) for match in found if match), default=200)
+    def _http(self) -> ServiceCheck:
+        scheme = "https" if self.is_tls else "http"
+        host = f"www{self.name[1:]}" if self.name.startswith("*.") else self.name
+        host += f":{self.port}" if self.port != HTTP_PORTS[scheme] else ""
         return replace(
-            catalog.HTTP,
-            scheme="https" if self.is_tls else "http",
-            host_header=f"{self.name}:{self.port}",
-            status=status if 300 <= status < 500 else 0,
+            catalog.HTTP, scheme=scheme, method=f"over {scheme.upper()}", host_header=host
+        )
+
+    async def find_application(
+        self, check: ServiceCheck, path: str, web: WebProber
+    ) -> ServiceCheck:
+        """Return the HTTP check ``check`` with the request that best reaches the application."""
+        results = await self.run(CONNECT)
+        responding = [one for one, got in zip(self.addresses, results, strict=True) if got.healthy]
+        way = AutoCheck("https" if check.scheme == "https" else "http", self.port)
+        found = await web.find_application(
+            check.host_header, way, responding or self.addresses, path
+        )
+        found = found.as_single_request()
+        if found.options is not None:
+            return replace(check, path=found.options.path, expect=ANY_RESPONSE, application=found)
+        check = replace(
+            check, path=found.health.path if found.health else path or "/", application=found
+        )
+        results = await self.run(check)
+        if any(one.healthy for one in results):
+            return check
+        # A missing page is healthy only if dnslb chose it, not if the operator mistyped a path.
+        statuses = {one.reason.status for one in results} - ({403, 404} if path else set())
+        if status := min((one for one in statuses if 300 <= one < 500), default=0):
+            return replace(check, expect=(200, 299, status, status))
+        why = f"GET {check.path} fails on every server ({results[0].message})"
+        return replace(
+            check,
+            coverage=f"{why}; give a path that works, as in {self.name}:{self.port}/PATH",
+            is_usable=False,
         )
 
     def adapt(self, check: ServiceCheck) -> ServiceCheck:
@@ -218,7 +265,7 @@ class _Servers:
         return check if SUCCESS in await self.run(check) else None
 
     async def run(self, check: ServiceCheck) -> list[CheckResult]:
-        context = CheckContext(self.trust)
+        context = CheckContext(self.trust, (self.name,))
         return await _each(self._monitors(check), lambda one: check_once(one, context))
 
     async def sample(self, request: str, wait_s: float) -> list[Sample]:
@@ -236,6 +283,7 @@ class _Servers:
                 read_url(check.url(address, self.port)),
                 timeout_s=TIMEOUT_S,
                 service=service_named(check.scheme),
+                host_header=check.host_header or None,
                 send=check.send,
                 expect_text=check.expect_text,
                 http=HttpOptions(server_name=check.server_name) if check.server_name else None,

@@ -17,7 +17,7 @@ from dnslb.cli.init.cname_probe import TargetCheck, probe_target
 from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
 from dnslb.cli.init.local_servers import LocalNameServers
 from dnslb.cli.init.provider_read import read_names
-from dnslb.cli.init.service_check_presets import DNS_PORT, ServiceCheck
+from dnslb.cli.init.service_check_presets import DNS_PORT, ServiceCheck, check_for_port
 from dnslb.cli.init.service_probe import choose_check, responds_to_dns
 from dnslb.cli.init.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_place
@@ -68,6 +68,11 @@ class SurveyedName:
     """The check of the CNAME's target; None unless the name becomes a CNAME load balancer."""
 
     @property
+    def service_check(self) -> ServiceCheck:
+        """The check for ``port``, guessed from its number if the servers were not probed."""
+        return self.service or check_for_port(self.port)
+
+    @property
     def has_endpoints(self) -> bool:
         return bool(self.standing.addresses) or self.target is not None
 
@@ -79,14 +84,6 @@ class SurveyedName:
         if self.visit is not None and self.visit.way is None and not self.port:
             return True
         return self.found_nothing or (self.service is not None and not self.service.is_usable)
-
-    @property
-    def needs_attention(self) -> bool:
-        """Whether the name needs the operator's attention for a reason that ``dnslb plan`` will not
-        show.
-        """
-        is_lost = self.visit is not None and bool(self.visit.lost)
-        return is_lost or bool(self.standing.wildcard) or not self.standing.addresses
 
 
 async def look_up_names(
@@ -211,10 +208,12 @@ async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedN
     """Choose a health check for each name that was given with a port, and return all names with
     their checks.
     """
-    chosen = list(sites)
+    chosen, web = list(sites), WebProber({})
+    if any(site.port for site in sites):
+        await web.load_ca_certificates()
 
     async def choose(index: int, site: SurveyedName) -> None:
-        check = await choose_check(site.name, site.standing.addresses, site.port)
+        check = await choose_check(site.name, site.standing.addresses, site.port, site.path, web)
         chosen[index] = replace(site, service=check)
 
     async with trio.open_nursery() as nursery:

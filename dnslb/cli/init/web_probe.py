@@ -204,9 +204,12 @@ class WebProber:
         path: str = "",
         proxy_protocol: ProxyVersion = "",
     ) -> ApplicationCheck:
-        """Search the healthy servers of ``host`` for requests that reach the application."""
+        """Search the healthy servers of ``host`` for requests that reach the application.
+
+        ``host`` is the Host header, which may include a port.
+        """
         send = partial(self._send_with_proxy_header if proxy_protocol else self._send, way, host)
-        proxied = await trio.to_thread.run_sync(find_proxied_paths, host)
+        proxied = await trio.to_thread.run_sync(find_proxied_paths, host.partition(":")[0])
         return await find_application_check(send, addresses, path, host, proxied)
 
     async def _send_with_proxy_header(
@@ -242,7 +245,8 @@ class WebProber:
         headers = {"Host": host, "Accept": "*/*", "Connection": "close"}
         bytes_max = SCRIPT_BYTES_MAX if path.endswith((".js", ".mjs")) else BODY_BYTES_MAX
         try:
-            request = client.build_request(method, url, headers=headers, server_name=host)
+            name = host.partition(":")[0]
+            request = client.build_request(method, url, headers=headers, server_name=name)
             async with self._server_locks[address], self._limit:
                 return await client.send(request, s_max=REQUEST_S_MAX, bytes_max=bytes_max)
         except ResponseTooLarge as failure:

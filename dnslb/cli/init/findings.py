@@ -1,0 +1,228 @@
+"""What ``dnslb init`` reports about each name: what is checked, then warnings and notes.
+
+From outside, a proxy's response usually cannot be told from the application's. So every check gets
+the warning `UNCONFIRMED`, unless there is positive evidence that an application answers it.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import textwrap
+from collections.abc import Iterator, Sequence
+from typing import Literal, NamedTuple
+
+from dnslb.cli.init.application_check import ApplicationCheck
+from dnslb.cli.init.application_report import (
+    application_notes,
+    application_warnings,
+    describe_accepted_status,
+    describe_requests,
+)
+from dnslb.cli.init.service_check_presets import UDP_ADVICE
+from dnslb.cli.init.survey import SurveyedName
+from dnslb.cli.init.web_probe import WebProbeResult
+from dnslb.decide.explanations import join_limited, plural
+from dnslb.model.auto_checks import (
+    AutoCheck,
+    DetectionResult,
+    describe_detection_failure,
+    detection_failure_advice,
+    template_endpoint,
+)
+
+NAMES_SHOWN_MAX = 10
+_TEST = (
+    "start dnslb, stop the application (not the proxy) on one server, and watch dnslbctl status, "
+    "which should show that server as down within a minute"
+)
+UNCONFIRMED = (
+    "dnslb cannot confirm that the check reaches the application. A proxy or cache in front may be "
+    f"answering, and a server whose application has failed would then stay in DNS. "
+    f"To test it, {_TEST}"
+)
+_WHY_PORT = {
+    "given": "",
+    "mail": "The port was chosen because an MX record points to this name",
+    "open": "The port is a guess; change it if clients use another one",
+}
+_BOLD_YELLOW = "\x1b[1;33m{}\x1b[0m"
+
+
+class Finding(NamedTuple):
+    """One paragraph about a name."""
+
+    level: Literal["", "warning", "note"]
+    """The label; "" for a plain statement of what is checked."""
+    text: str
+
+    def labelled(self, names: Sequence[str] = ()) -> str:
+        """Return the text with its label, and with the names that it applies to."""
+        shown = join_limited(names, NAMES_SHOWN_MAX) if names else ""
+        return ": ".join(filter(None, (self.level, shown, self.text)))
+
+
+def findings_of(site: SurveyedName) -> list[Finding]:
+    """Return the findings for a name. The first is a summary, which contains the name."""
+    visit = site.visit
+    if problem := _why_unchecked(site):
+        return [Finding("warning", problem)]
+    if site.target is not None:
+        summary = (
+            f"{site.name} is a CNAME for {site.standing.alias}, which is healthy. To enable "
+            "failover, add a second target to its endpoints; see docs/guides/cname-targets.md"
+        )
+        return [Finding("", summary), Finding("warning", UNCONFIRMED)]
+    if site.port:
+        return list(_service_findings(site))
+    assert visit is not None
+    if visit.way is None or visit.way.protocol == "tcp":
+        problem = _describe_no_website(site.name, visit.seen)
+        problem += f". {UDP_ADVICE}" if site.found_nothing else ""
+        if visit.way is not None:
+            problem += ". Only the port is checked, so a failed application would stay in DNS"
+        return [Finding("warning", problem)]
+    return list(_website_findings(site, visit, visit.way))
+
+
+def describe_findings(site: SurveyedName) -> str:
+    """Return all findings for a name as one text, for an error or a prompt."""
+    return ". ".join(one.text for one in findings_of(site))
+
+
+def shared_findings(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
+    """Return the findings that apply to several names, with those names."""
+    return {finding: names for finding, names in _details(sites).items() if len(names) > 1}
+
+
+def print_findings(sites: Sequence[SurveyedName]) -> None:
+    """Print the summary of each name to standard error, and then each warning once.
+
+    Notes appear only in the configuration, beside the keys that they explain.
+    """
+    lines = [findings_of(site)[0].labelled() for site in sites]
+    lines += (
+        one.labelled(names) for one, names in _details(sites).items() if one.level == "warning"
+    )
+    for line in lines:
+        print(_for_terminal(line) if sys.stderr.isatty() else _printable(line), file=sys.stderr)
+
+
+def _printable(text: str) -> str:
+    return "".join(one if one.isprintable() else " " for one in text)
+
+
+def _for_terminal(line: str) -> str:
+    columns = shutil.get_terminal_size().columns
+    text = textwrap.fill(
+        _printable(line),
+        columns,
+        subsequent_indent="  ",
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+    has_colour = not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+    if has_colour and text.startswith("warning:"):
+        return text.replace("warning:", _BOLD_YELLOW.format("warning:"), 1)
+    return text
+
+
+def _details(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
+    """Return each finding other than the summaries, with the names that it applies to."""
+    names: dict[Finding, list[str]] = {}
+    for site in sites:
+        for finding in findings_of(site)[1:]:
+            names.setdefault(finding, []).append(site.name)
+    return names
+
+
+def _why_unchecked(site: SurveyedName) -> str:
+    """Return why a name gets no load balancer because of its DNS records; "" if it gets one."""
+    standing, name = site.standing, site.name
+    if site.target is not None:
+        return site.target.failure and (
+            f"{name} is a CNAME for {standing.alias}, but the check {site.target.url} "
+            f"failed ({site.target.failure}): enter a health check URL that works for this target"
+        )
+    if standing.alias and standing.blocker:
+        return f"{name} is an alias for {standing.alias} and cannot fail over: {standing.blocker}"
+    if standing.alias:
+        return (
+            f"{name} is a CNAME for {standing.alias}, so it cannot have address records. If "
+            f"you own {standing.alias}, run dnslb init {standing.alias}; otherwise replace the "
+            "CNAME with address records"
+        )
+    if not standing.addresses:
+        return f"{name} is not in DNS yet; add its servers' addresses to the configuration"
+    return ""
+
+
+def _service_findings(site: SurveyedName) -> Iterator[Finding]:
+    check = site.service_check
+    summary = f"{site.name}: {check.describe(site.port, _WHY_PORT[site.port_is])}"
+    if not check.is_usable:
+        yield Finding("warning", summary)
+    elif check.application is not None:
+        yield Finding("", f"{summary}. {describe_requests(check.application)}")
+        yield from _application_findings(check.application)
+    else:
+        yield Finding("", summary)
+        if check.coverage:
+            yield Finding("warning", check.coverage)
+        yield Finding("warning", UNCONFIRMED)
+        yield Finding("note", check.tip)
+
+
+def _website_findings(
+    site: SurveyedName, visit: WebProbeResult, way: AutoCheck
+) -> Iterator[Finding]:
+    own = [one for one in visit.seen if one.protocol == way.protocol]
+    failed = [f"{one.host} failed ({one})" for one in own if not one.is_working]
+    host = template_endpoint(site.name, own[0].host).monitor.host_header
+    url = f"{way.protocol}://{host}{visit.path or site.path or '/'}"
+    text = f"{url}: {len(own) - len(failed)} of {plural(len(own), 'server')} healthy"
+    text = "; ".join([text, *failed[:3]])
+    if visit.lost:
+        text += (
+            f"; {join_limited(visit.lost, 3)} served the same page for an unrelated host name, so "
+            "this site may no longer be hosted there"
+        )
+    if site.standing.wildcard:
+        text += (
+            f"; the name currently resolves through {site.standing.wildcard}, and will get its "
+            "own records"
+        )
+    found = visit.application or ApplicationCheck(given_path=site.path)
+    text = ". ".join(
+        filter(None, (text, describe_requests(found), describe_accepted_status(found)))
+    )
+    yield Finding("warning" if failed or visit.lost else "", text)
+    yield from _application_findings(found)
+
+
+def _application_findings(found: ApplicationCheck) -> Iterator[Finding]:
+    warnings = list(application_warnings(found))
+    yield from (Finding("warning", text) for text in warnings)
+    if found.proof and not warnings:
+        yield Finding(
+            "note",
+            f"An application answers the OPTIONS request (header {found.proof}). Other processes "
+            f"behind the same proxy are not checked. To test the check, {_TEST}",
+        )
+    else:
+        yield Finding("warning", UNCONFIRMED)
+    if notes := ". ".join(application_notes(found)):
+        yield Finding("note", notes)
+
+
+def _describe_no_website(name: str, seen: Sequence[DetectionResult]) -> str:
+    """Explain why no web server of ``name`` can be checked, and what to do about it."""
+    kinds = {None if one.cause or not one.problem else one.problem.kind for one in seen}
+    if not kinds or not kinds <= {"refused", "timeout"}:
+        return f"{describe_detection_failure(name, seen)}; {detection_failure_advice(seen)}"
+    why = " or ".join(dict.fromkeys(str(one.problem) for one in seen))
+    step = f"for another port or service, run dnslb init {name}:PORT"
+    if "timeout" in kinds:
+        step = f"check the firewall, or {step}"
+    return f"no HTTP response from {name} on port 80 or 443 ({why}); {step}"
