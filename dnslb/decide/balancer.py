@@ -24,6 +24,8 @@ from dnslb.decide.desired import (
     families_lost,
     promote_spares,
 )
+from dnslb.decide.first_publication import FirstPublication
+from dnslb.decide.removed_addresses import RemovedAddresses
 from dnslb.decide.site_failures import count_by_site
 from dnslb.decide.total_outages import RETURN_S, OutageTracker
 from dnslb.decide.votes import VoteCount
@@ -244,7 +246,7 @@ class Balancer:
         "_new_until_mono",
         "_recovering",
         "_recovering_until_mono",
-        "_removed_while_down",
+        "_removed",
         "_resolving",
         "_rows",
         "_since_wall",
@@ -254,6 +256,7 @@ class Balancer:
         "decided",
         "desired",
         "due_mono",
+        "first",
         "flaps",
         "frozen",
         "indexes",
@@ -309,9 +312,10 @@ class Balancer:
         self._evaluated_mono = -math.inf
         self._awaiting_since_mono: float | None = None
         self._first_check_due_mono: float | None = None
-        # Addresses that were unhealthy, drained or forced down when they were removed from the
-        # configuration.
-        self._removed_while_down: frozenset[str] = _NO_ADDRESSES
+        # None while no removed address is in DNS, to save memory.
+        self._removed: RemovedAddresses | None = None
+        self.first: FirstPublication | None = None
+        """The history that applies until dnslb owns addresses at this name; otherwise None."""
         # The CNAME targets that resolved when their health was last known.
         self._resolving: frozenset[str] = _NO_ADDRESSES
         # The addresses that stay published while the load balancer recovers from a total outage.
@@ -371,7 +375,7 @@ class Balancer:
         if self._since_wall:
             self._known_since = dict(zip(self.lb.endpoints, self._since_wall, strict=True))
         states = dict(zip(self.lb.endpoints, self._states, strict=True))
-        self._note_replaced(frozenset(lb.addresses))
+        self._note_replaced(lb)
         self.lb = lb
         self.dampers = {a: self.dampers.get(a, FlapDamper()) for a in lb.addresses}
         self.frozen = lb.fault or None
@@ -390,16 +394,16 @@ class Balancer:
         """The addresses that are unhealthy by the agents' votes, and not because of an override."""
         return frozenset(self.dampers) - self.living - self.unsure - self.operator_out
 
-    def _note_replaced(self, addresses: frozenset[str]) -> None:
-        """Record which addresses a reload adds and removes; ``addresses`` is the new set.
+    def _note_replaced(self, lb: LoadBalancer) -> None:
+        """Record which addresses the new configuration ``lb`` adds and removes.
 
         A removed address normally stays in DNS until the health of the added ones is known. Removed
         addresses that were already down or drained are noted here, so that they do not stay.
         """
-        gone = self.dampers.keys() - addresses
-        self._removed_while_down = (
-            self._removed_while_down | (gone & (self.unhealthy_addresses | self.operator_out))
-        ) - addresses
+        addresses = frozenset(lb.addresses)
+        if self.decided and not addresses.issuperset(self.dampers):
+            self._removed = self._removed or RemovedAddresses()
+            self._removed.note_removal(self.lb, lb, self.unhealthy_addresses | self.operator_out)
         until_mono = math.inf if self._new_until_mono is None else self._new_until_mono
         still = (
             self._new_addresses
@@ -451,11 +455,10 @@ class Balancer:
         )
         if self._active_overrides or self._ended or any(overrides):
             self._record_overrides(overrides, standing)
-        past = self._update_history(candidates, published, ours, outages, now)
-        if self.lb.policy.is_cname:
-            desired = choose_target(candidates, published or (), past)
-        else:
-            desired = choose_addresses(self.lb.policy, candidates, published, past)
+        past = self._update_history(candidates, published, outages, now)
+        past = self._add_removed(past, votes, published or (), ours, now)
+        self.first = None if ours else self.first or FirstPublication()
+        desired = self._choose(candidates, published, past, now)
         if cordon_note:
             desired = desired._replace(sentence=f"{desired.sentence}; {cordon_note}")
         if self.awaiting:
@@ -464,6 +467,41 @@ class Balancer:
         self._record_decision(desired, now)
         self._time_replacement_wait(now)
         self.view = self._to_view(candidates, votes, overrides, published, now)
+
+    def _choose(
+        self,
+        candidates: list[AddressCandidate],
+        published: tuple[str, ...] | None,
+        past: AddressHistory,
+        now: Now,
+    ) -> DesiredAddresses:
+        """Return the addresses to publish, applying the rules for a new name if it is one."""
+
+        def choose(among: list[AddressCandidate]) -> DesiredAddresses:
+            if self.lb.policy.is_cname:
+                return choose_target(among, published or (), past)
+            return choose_addresses(self.lb.policy, among, published, past)
+
+        desired = choose(candidates)
+        if self.first is None:
+            return desired
+        self.first.note_published(published)
+        # `up-after` does not apply to an address that is in DNS, which is what adoption assumes.
+        voted = [c._replace(lives=True, unsure=False) if c.up_after_s else c for c in candidates]
+        if not any(c.unsure for c in voted):
+            self.first.note_desired(choose(voted) if self.unsure else desired)
+        if not (desired.mirrors_dns or any(c.published for c in candidates)):
+            new = (c for c in candidates if c.unsure and self.dampers[c.address].settled is None)
+            pending = {c.address: c.priority for c in new} | self._missing_sources()
+            active = min((c.priority for c in candidates if c.lives), default=math.inf)
+            desired = self.first.await_primary(pending, active, published, now.mono) or desired
+            self._evaluate_at(self.first.wait_until_mono, now)
+        return desired
+
+    def _evaluate_at(self, due_mono: float, now: Now) -> None:
+        """Schedule an evaluation, unless the time is past or infinite, or one is due earlier."""
+        if now.mono < due_mono < (math.inf if self.due_mono is None else self.due_mono):
+            self.due_mono = due_mono
 
     def _build_candidate(
         self,
@@ -592,7 +630,6 @@ class Balancer:
         self,
         candidates: Sequence[AddressCandidate],
         published: tuple[str, ...] | None,
-        ours: Collection[str],
         outages: OutageTracker,
         now: Now,
     ) -> AddressHistory:
@@ -613,16 +650,38 @@ class Balancer:
             down_since = outages.begin_total_outage(name, now.mono)
             if (losses := outages.failures_of(name)) is not None:
                 lost = {a: max(0.0, down_since - at) for a, at in losses.addresses.items()}
-        standing = published or ()
-        missing = {s.place: min(one.priority for one in s.patterns) for s in self.lb.missing}
-        removed = [
-            a for a in standing if a not in self.dampers and a not in self._removed_while_down
-        ]
-        if not removed:
-            return AddressHistory(lost, self._recovering, missing=missing)
-        removed = [a for a in removed if a in ours and a not in self.lb.policy.fallback]
-        new = [a for a in self._new_addresses if self.dampers[a].settled is None]
-        return AddressHistory(lost, self._recovering, tuple(removed), new, missing)
+        return AddressHistory(lost, self._recovering)
+
+    def _add_removed(
+        self,
+        past: AddressHistory,
+        votes: VoteCount,
+        published: Sequence[str],
+        ours: Collection[str],
+        now: Now,
+    ) -> AddressHistory:
+        """Return ``past`` with the addresses in DNS that are not listed, and what they await."""
+        lb = self.lb
+        unlisted = [a for a in published if a not in self.dampers and a not in lb.policy.fallback]
+        if not (unlisted or lb.removed):
+            self._removed = None
+            return past if self.dampers else past._replace(missing=self._missing_sources())
+        known = self._removed = self._removed or RemovedAddresses()
+        known.update(lb, {*unlisted, *(one.address for one in lb.removed)}, votes, now.mono)
+        self._evaluate_at(known.due_mono, now)
+        waiting, dropped = [a for a in unlisted if a not in known.failed], known.dropped(lb)
+        is_protected = not (self.dampers and dropped.issuperset(waiting))
+        return past._replace(
+            removed=tuple(a for a in waiting if a in ours),
+            new=[a for a in self._new_addresses if self.dampers[a].settled is None],
+            missing=self._missing_sources() if is_protected else {},
+            dropped=dropped,
+            failed=known.failed if any(a in unlisted for a in known.healthy) else (),
+        )
+
+    def _missing_sources(self) -> dict[str, int]:
+        """Return the discovery sources that have no result yet, each with its best priority."""
+        return {s.place: min(one.priority for one in s.patterns) for s in self.lb.missing}
 
     def _track_outage_recovery(
         self, published: tuple[str, ...] | None, outages: OutageTracker, now: Now
@@ -643,8 +702,8 @@ class Balancer:
         if is_over or now.mono >= self._recovering_until_mono:
             outages.end_total_outage(self.lb.name)
             self._recovering, self._recovering_until_mono = _NO_ADDRESSES, None
-        elif self.due_mono is None or self._recovering_until_mono < self.due_mono:
-            self.due_mono = self._recovering_until_mono
+        else:
+            self._evaluate_at(self._recovering_until_mono, now)
 
     def _record_overrides(
         self, overrides: Sequence[Override | None], standing: frozenset[str]
@@ -725,9 +784,7 @@ class Balancer:
             return
         if self._awaiting_since_mono is None:
             self._awaiting_since_mono = now.mono
-        due_mono = self._awaiting_since_mono + _REPLACEMENT_WAIT_S_MAX
-        if now.mono < due_mono and (self.due_mono is None or due_mono < self.due_mono):
-            self.due_mono = due_mono
+        self._evaluate_at(self._awaiting_since_mono + _REPLACEMENT_WAIT_S_MAX, now)
 
     def _record_decision(self, desired: DesiredAddresses, now: Now) -> None:
         """Store the desired addresses, and add them to the decision history if they changed."""
@@ -756,10 +813,8 @@ class Balancer:
             return False
         if self._first_check_due_mono is None:
             self._first_check_due_mono = now.mono + _FIRST_CHECK_WAIT_S
-        due_mono = self._first_check_due_mono
-        if now.mono < due_mono and (self.due_mono is None or due_mono < self.due_mono):
-            self.due_mono = due_mono
-        return now.mono < due_mono
+        self._evaluate_at(self._first_check_due_mono, now)
+        return now.mono < self._first_check_due_mono
 
     def freeze(self, sentence: str, published: tuple[str, ...] | None) -> None:
         """Freeze the load balancer after an error, keeping what is published until a reload."""

@@ -7,6 +7,7 @@ from collections.abc import Generator, Iterable, Iterator
 from dnslb.decide import explanations
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.event_log_buffer import EventLogBuffer
+from dnslb.decide.removed_addresses import removed_endpoints
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.votes import AgentTracker, VoteCount
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -77,11 +78,12 @@ class BalancerSet:
                 # changes to other names can affect them.
                 or lb.visits.servers
                 or lb.sources
+                or lb.removed
             ):
                 changed.append(lb.name)
             balancer.zone = self._zones.of_owner.get(lb.name)
             self.by_name[lb.name] = balancer
-            for index in set(indexes):
+            for index in {*indexes, *(monitors.index_of[one.monitor] for one in lb.removed)}:
                 self._names_by_monitor[index].append(lb.name)
             yield
         self.flapped = {name: None for name in self.flapped if name in self.by_name}
@@ -89,6 +91,16 @@ class BalancerSet:
         self.queue.clear()
         self.queue.add(changed)
         self._votes = None
+
+    def are_removed_checks_outdated(self, names: Iterable[str]) -> bool:
+        """Return whether a removed address of these names has left DNS, or stays unchecked."""
+        for name in names:
+            lb, desired = self.by_name[name].lb, self.by_name[name].desired
+            staying = {*desired.addresses, *(one.address for one in lb.removed)}
+            staying.intersection_update(self._store.owned_addresses(name) or ())
+            if removed_endpoints(lb, lb, staying) != lb.removed:
+                return True
+        return False
 
     def restore_flaps(self, now: Now) -> None:
         """Restore the flap damping of each address from the stored state."""

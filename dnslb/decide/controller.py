@@ -51,6 +51,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.decide.peer_changes import changes_between
 from dnslb.decide.provider_results import ProviderResults
 from dnslb.decide.rejection_expiry import lapsed_rejections
+from dnslb.decide.removed_addresses import with_removed_endpoints
 from dnslb.decide.startup_gate import StartupGate
 from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.discovered import DiscoveredEndpoints
@@ -151,6 +152,7 @@ class Controller:
         # The zones for which the verifier reported in this pass.
         self._verifier_reported_zones: set[str] = set()
         self._last_deadline: float | None = None
+        self._are_checks_outdated = False
         # The most recently released names.
         self._released_names: tuple[str, ...] = ()
 
@@ -179,6 +181,8 @@ class Controller:
             self._handle(event, now)
         self._results.log_claimed_markers(self._lease, now)
         yield
+        if self._are_checks_outdated:
+            yield from self._configure(self._configured, now)
         self._balancers.count_votes(now)
         yield
         self._zones.begin_pass(now.mono)
@@ -186,6 +190,9 @@ class Controller:
         self._detect_checks(evaluated, now)
         self._gate.refresh(self._agents, self._settings, now)
         is_behind = yield from self._plan(evaluated, now)
+        # Change the monitor list in the next pass, so that this pass's writes do not wait for it.
+        self._are_checks_outdated = self._balancers.are_removed_checks_outdated(evaluated)
+        is_behind |= self._are_checks_outdated
         # Verification results affect the status, but never a plan. Mark their zones as changed only
         # after planning, so that these zones are not planned again needlessly.
         self._zones.news |= self._verifier_reported_zones
@@ -444,9 +451,9 @@ class Controller:
         named = self._store.decisions.settings
         if named.naming:
             self._actions.append(UseNames(named))
-        self._settings = settings = named.with_discovered(
-            self._discovered.in_force, self._check_detector.in_force
-        )
+        settings = named.with_discovered(self._discovered.in_force, self._check_detector.in_force)
+        settings = with_removed_endpoints(settings, before, self._store.owned_addresses)
+        self._settings = settings
         self._actions.append(UseEndpoints(settings, self._discovered.in_force))
         moved = self._zones.configure(settings)
         self._gate.start(now)

@@ -107,7 +107,8 @@ class FailoverWatchdog:
         self._rejected = {(one.lb, address) for one in rejected for address in one.addresses}
         before, self._timers, blocked = self._timers, {}, []
         for lb, indexes in zip(settings.loadbalancers, settings.indexes, strict=True):
-            votes = [states[index] for index in indexes]
+            removed = (settings.monitors.index_of[one.monitor] for one in lb.removed)
+            votes = [states[index] for index in (*indexes, *removed)]
             needs_look = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
             if needs_look and not self._is_paused(lb, context):
                 timers = self._timers[lb.name] = before.get(lb.name) or _Timers()
@@ -213,22 +214,25 @@ class FailoverWatchdog:
 
 
 def _health_of(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _Health:
-    """Classify each address by the worst vote of its checks, at its best priority that is up."""
+    """Classify each address by the worst vote of its checks, at its best priority that is up.
+
+    ``votes`` covers the endpoints, and then the checks of removed addresses, which can only fail.
+    """
     tiers: dict[str, dict[int, set[int]]] = {}
     overrides: dict[str, set[str]] = {address: {"drain"} for address, _ in lb.cordoned}
-    for endpoint, vote in zip(lb.endpoints, votes, strict=True):
+    for endpoint, vote in zip((*lb.endpoints, *lb.removed), votes, strict=True):
         override = find_override(operator, lb.name, endpoint) if operator.overrides else None
         if override is not None:
             overrides.setdefault(endpoint.address, set()).add(override.kind)
         is_forced_up = override is not None and override.kind == "force-up"
         seen = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
         seen.add(UP if is_forced_up else vote)
-    health = _Health()
+    health, removed = _Health(), {one.address for one in lb.removed}
     for address, by_priority in tiers.items():
         priority = min((p for p, seen in by_priority.items() if DOWN not in seen), default=None)
         if priority is None:
             health.failing.append(address)
-        if overrides.get(address, set()) - {"force-up"}:
+        if address in removed or overrides.get(address, set()) - {"force-up"}:
             continue
         if address in lb.visits.unseen if priority is None else UNKNOWN in by_priority[priority]:
             health.unknown.append(address)

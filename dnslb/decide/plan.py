@@ -24,6 +24,7 @@ from dnslb.decide.held_changes import HeldChange, HeldChangeKind
 from dnslb.decide.record_diff import (
     RRsetDifference,
     diff_load_balancer,
+    is_adoptable,
     matches_our_write,
     owned_from_existing,
     to_change,
@@ -257,7 +258,11 @@ class Planner:
         if not hidden:
             _forget_other_record_types(balancer, under_way, decisions)
             for rtype in balancer.lb.rtypes:
-                self._release_held(RRsetKey(name, rtype), zone, balancer, decisions)
+                key = RRsetKey(name, rtype)
+                self._release_held(key, zone, balancer, decisions)
+                existing = zone.rrsets.get(key)
+                if existing and is_adoptable(balancer, zone, existing, decisions.owned.get(key)):
+                    decisions.set_owned(key, owned_from_existing(zone.name, existing, None))
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
         different, equal = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
         # An RRset that already has the desired contents is recorded as owned by dnslb. If another

@@ -136,6 +136,29 @@ def _wanted_values(balancer: Balancer, rtype: str) -> tuple[str, ...]:
     return tuple(sorted(a for a in balancer.desired.addresses if rtype_of(a) == rtype))
 
 
+def _owned_in(
+    zone: ZoneState, existing: RRset | None, owned: OwnedRRset | None
+) -> OwnedRRset | None:
+    """Return ``owned``, or None if the name has moved and our records were in another zone."""
+    is_here = owned is None or owned.zone == zone.name or matches_our_write(existing, owned)
+    return owned if is_here else None
+
+
+def is_adoptable(
+    balancer: Balancer, zone: ZoneState, existing: RRset, owned: OwnedRRset | None
+) -> bool:
+    """Return whether an unmanaged RRset has addresses that dnslb wants, or has wanted.
+
+    Its TTL does not matter (`safety.md` 3.3).
+    """
+    if _owned_in(zone, existing, owned) is not None:
+        return False
+    if balancer.first is not None and balancer.first.was_desired(existing.values):
+        return True
+    is_wanted = existing.values == _wanted_values(balancer, existing.key.rtype)
+    return is_wanted and not balancer.desired.mirrors_dns
+
+
 def diff_load_balancer(
     balancer: Balancer,
     zone: ZoneState,
@@ -149,10 +172,7 @@ def diff_load_balancer(
     for rtype in balancer.lb.rtypes:
         key = RRsetKey(balancer.lb.name, rtype)
         existing, wanted = zone.rrsets.get(key), _wanted_values(balancer, rtype)
-        mine = owned.get(key)
-        if mine is not None and mine.zone != zone.name and not matches_our_write(existing, mine):
-            # The name has moved: our records were in another zone, not in this one.
-            mine = None
+        mine = _owned_in(zone, existing, owned.get(key))
         if existing is None and not wanted:
             if mine is not None:
                 equal.append(key)

@@ -555,16 +555,19 @@ class VoteCount:
     def changed_since(self, older: VoteCount) -> Iterable[int]:
         """Return the indexes of the monitors whose vote counts differ from those in ``older``.
 
-        If the number of monitors or agents has changed, all indexes are returned.
+        If the number of agents has changed, all indexes are returned.
         """
-        if len(older.states) != len(self.states) or older.agents != self.agents:
-            return range(len(self.states))
+        size = len(self.states)
+        if older.agents != self.agents:
+            return range(size)
         if older.ups == self.ups and older.downs == self.downs:
             return ()
         # Compare as big integers, since a loop over ten thousand monitors would be too slow.
-        differs = int.from_bytes(self.ups) ^ int.from_bytes(older.ups)
-        differs |= int.from_bytes(self.downs) ^ int.from_bytes(older.downs)
-        return [found.start() for found in _NOT_ZERO.finditer(differs.to_bytes(len(self.states)))]
+        differs = int.from_bytes(self.ups) ^ int.from_bytes(older.ups[:size].ljust(size, b"\0"))
+        differs |= int.from_bytes(self.downs) ^ int.from_bytes(
+            older.downs[:size].ljust(size, b"\0")
+        )
+        return [found.start() for found in _NOT_ZERO.finditer(differs.to_bytes(size))]
 
 
 @cache

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 
-from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.names import plain_name
 
@@ -41,6 +41,14 @@ class _NamesByAddress:
         return {one: None for one in usual if one in names}
 
 
+def _add_own_names(names: dict[str, None], lb: LoadBalancer, endpoint: Endpoint) -> None:
+    """Add the name and the address that an HTTP check's endpoint publishes to ``names``."""
+    if endpoint.monitor.protocol in HTTP_PROTOCOLS:
+        names[plain_name(lb.name)] = None
+        if endpoint.address != endpoint.monitor.host:
+            names[endpoint.address] = None
+
+
 @dataclass(frozen=True)
 class MonitorList:
     """The deduplicated monitors of a configuration."""
@@ -72,17 +80,19 @@ class MonitorList:
                 slots.append(slot)
                 if slot == len(names):
                     names.append({})
-                if endpoint.monitor.protocol in HTTP_PROTOCOLS:
-                    names[slot][plain_name(lb.name)] = None
-                    if endpoint.address != endpoint.monitor.host:
-                        names[slot][endpoint.address] = None
+                _add_own_names(names[slot], lb, endpoint)
         neighbours = _NamesByAddress(loadbalancers)
         for lb in loadbalancers:
             for asked in lb.visits.asked:
                 if (slot := index.setdefault(asked.monitor, len(index))) == len(names):
                     slots.append(slot)
                     names.append({})
-            for one in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked):
+            for one in lb.removed:
+                if (slot := index.setdefault(one.monitor, len(index))) == len(names):
+                    slots.append(slot)
+                    names.append({})
+                _add_own_names(names[slot], lb, one)
+            for one in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked, *lb.removed):
                 if one.address in neighbours.addresses and one.monitor.protocol in HTTP_PROTOCOLS:
                     others = neighbours.of(plain_name(lb.name), one.address)
                     names[index[one.monitor]].update(others)

@@ -10,7 +10,7 @@ from dnslb.daemon.notify.incidents import problems_in
 from dnslb.decide import balancer as balancer_module, plan
 from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.desired import DesiredAddresses
-from dnslb.decide.events_and_actions import LeaseChanged, PublicationChecked
+from dnslb.decide.events_and_actions import LeaseChanged, PublicationChecked, SettingsChanged
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.monitor import Monitor
@@ -228,3 +228,11 @@ def test_damping_of_the_alternative_and_recovery_from_a_total_outage_are_exclude
     world.vote_all({B: "down", C: "up"})
     stays_quiet(world)
     assert world.dns(WWW) == (C,)
+
+
+def test_failed_address_that_is_no_longer_configured_is_covered():
+    world = healthy()
+    world.feed(SettingsChanged(settings(balancer(WWW, B, C))))
+    world.slow = True
+    world.vote_all({A: "down"})
+    assert A in fires_after(world, 30).sentence

@@ -358,17 +358,14 @@ def test_earlier_write_intents_are_bounded_and_have_no_duplicates() -> None:
     assert known.earlier == tuple((f"192.0.2.{last}",) for last in (18, 17, 16, 15))
 
 
-def test_unmanaged_record_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
-    world = World(settings(balancer(WWW, A, B)))
-    world.publish(WWW, A, B, ttl=300)
-    world.start()
+def test_held_drift_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
+    world = World(settings(balancer(WWW, A, B), drift="hold")).start()
     world.vote_all("up")
     world.wait(5)
-    (row,) = [row for row in world.status.attention if row.kind == "held-first-contact"]
-    assert row.sentence == (
-        f"{WWW} A ({A}, {B}) is an existing record that dnslb does not manage yet; "
-        "approval would change only its TTL, from 300 to 60 s"
-    )
+    world.publish(WWW, A, B, ttl=300)
+    world.command("sync")
+    (row,) = [row for row in world.status.attention if row.kind == "held-drift"]
+    assert row.sentence.endswith("approval would change only its TTL, from 300 to 60 s")
 
 
 def test_without_a_ttl_in_the_configuration_a_record_keeps_its_own() -> None:
