@@ -7,8 +7,9 @@ durable. The lease is checked here only to save work; the authoritative check is
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
@@ -61,6 +62,7 @@ The limit keeps other events from waiting long.
 _READY_S_MAX = 10.0
 """A plan that waited longer than this for its commit is discarded and made again."""
 _WRITE_IN_PROGRESS = "a write is in progress"
+_WAITING_TO_RETRY = "waiting to retry"
 _WAITING_FOR_INTERVAL = (
     "waiting for the minimum interval between writes (zone-sync-interval-upload)"
 )
@@ -106,6 +108,19 @@ class _ReadyPlan(NamedTuple):
             [(one.key, one.before, one.after) for one in each] for each in (self.changes, changes)
         )
         return ours == theirs
+
+
+def _leaves_enough(
+    zone: ZoneState, balancers: Mapping[str, Balancer], changes: Sequence[Change]
+) -> bool:
+    """Return whether ``changes`` leave their name a healthy address, and its `min-published`."""
+    balancer = balancers[changes[0].key.name]
+    lb, desired = balancer.lb, set(balancer.desired.addresses)
+    rrsets = {rtype: zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes}
+    rrsets |= {change.key.rtype: change.after for change in changes}
+    left = desired.intersection(v for one in rrsets.values() if one for v in one.values)
+    has_healthy = not left.isdisjoint(balancer.living) or desired.isdisjoint(balancer.living)
+    return has_healthy and len(left) >= min(max(lb.min_published_count, 1), len(desired))
 
 
 class WriteDispatcher:
@@ -277,7 +292,7 @@ class WriteDispatcher:
             zone, plan = draft.zone, (yield from self._planner.finish(draft, kept, inputs))
             self._store_plan(zone, plan)
             zone.blocked = self._blocked_reason(zone, context) if plan.changes else None
-            changes = self._select_sendable(zone, plan, now) if zone.blocked is None else []
+            changes = self._select_sendable(zone, plan, context) if zone.blocked is None else []
             self.history.record_plan(zone.name, plan, zone.blocked, now)
             self._store.mark_consumed(names=plan.deleted_names)
             if not (plan.changes or plan.waiting):
@@ -313,9 +328,14 @@ class WriteDispatcher:
             yield
         return actions
 
-    def _select_sendable(self, zone: ZoneState, plan: ZonePlan, now: Now) -> list[Change]:
+    def _select_sendable(
+        self, zone: ZoneState, plan: ZonePlan, context: PassContext
+    ) -> list[Change]:
         """Return the changes to send now, without quarantined ones or rate-limited repairs."""
-        changes = zone.quarantine.select(plan.changes, now)
+        now, is_enough = context.now, partial(_leaves_enough, zone, context.balancers)
+        changes = zone.quarantine.select(plan.changes, now, is_enough)
+        if plan.changes and not changes and zone.quarantine.is_backing_off(now):
+            zone.blocked = _WAITING_TO_RETRY
         repairs: set[str] = set()
         if plan.repairs:
             paced = plan.repairs - zone.keys_in_flight()
@@ -328,7 +348,7 @@ class WriteDispatcher:
             # again without them.
             skipped = {key.name for key in plan.repairs}
             skipped -= {c.key.name for c in plan.changes if c.key not in plan.repairs}
-            admitted = zone.quarantine.select(plan.changes, now, skipped)
+            admitted = zone.quarantine.select(plan.changes, now, is_enough, skipped)
             admitted = [change for change in admitted if change.key not in plan.repairs]
             zone.blocked = None if admitted else WAITS_FOR_BUDGET
         return admitted
@@ -582,7 +602,7 @@ class WriteDispatcher:
         if zone.outstanding:
             return None
         if now.mono < zone.not_before_mono:
-            return "waiting to retry"
+            return _WAITING_TO_RETRY
         if now.mono < zone.may_write_at(settings.upload_interval_s):
             return _WAITING_FOR_INTERVAL
         return None
@@ -640,7 +660,11 @@ class WriteDispatcher:
         self._zones.pacing.record_write(zone.name)
         capabilities = context.settings.provider_of(zone.name).capabilities
         zone.note_write(capabilities.pause_s, context.now.mono)
-        self._approvals[outgoing.id] = dict(plan.approvals)
+        # A write that omits an approved addition must not use up its approval.
+        covered = {v for c in changes for one in (c.before, c.after) if one for v in one.values}
+        self._approvals[outgoing.id] = {
+            id_: approved for id_, approved in plan.approvals.items() if approved[1] <= covered
+        }
         names = (c.key.name for c in changes if c.key.name in context.balancers)
         self.healthy_when_sent[outgoing.id] = {n: context.balancers[n].healthy_count for n in names}
         self.history.record_sent(outgoing, context.now)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded
-from dnslb.model.records import Failure, Plan, WriteOutcome
-from tests.decide.world import World, balancer, settings
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.records import Failure, Plan, RRsetKey, WriteOutcome
+from tests.decide.world import World, balancer, endpoint, settings
 
 NAMES = [f"w{i}.example.org" for i in range(5)]
 
@@ -99,7 +101,7 @@ def test_retries_back_off_when_all_names_are_refused() -> None:
     """Wrong credentials are not the fault of a name: no storm of single tries."""
     world = picky(*NAMES)
     turn(world, "down")
-    assert world.asked <= 4  # the search for a single one
+    assert world.asked <= 2 * len(NAMES) - 1  # each withdrawal is isolated once
     world.wait(1800)
     assert world.asked <= 75
     world.asked = 0
@@ -263,3 +265,108 @@ def test_a_family_that_is_refused_for_many_names_prevents_no_failover() -> None:
     world.vote_all({shared[0]: "down"})
     world.wait(15)  # a refusal delays the whole zone for up to 10 s
     assert {world.dns(name) for name in names} == {shared[1:]}
+
+
+A, B, C, D, E = (f"198.51.100.{i}" for i in range(1, 6))
+WWW = NAMES[0]
+
+
+class RefusesAddresses(Picky):
+    """Refuses every plan that adds one of the ``bad`` addresses, and never sees an empty RRset."""
+
+    def _write(self, plan: Plan) -> WriteEnded:
+        assert all(change.after for change in plan.changes)
+        if any(one in self.bad for change in plan.changes for one in change.added):
+            self.asked += 1
+            return WriteEnded(WriteOutcome(plan, Failure("refused", "address not allowed")))
+        return super()._write(plan)
+
+
+def refusing(bad: tuple[str, ...], *lbs: LoadBalancer, **published: Sequence[str]) -> Picky:
+    """Start with the ``published`` addresses in DNS, by first label, and all endpoints up."""
+    records = {
+        RRsetKey(f"{label}.example.org", "A"): (60, tuple(values))
+        for label, values in published.items()
+    }
+    world = RefusesAddresses(settings(*lbs, adopt_existing=True), records=records)
+    world.bad = bad
+    world.start()
+    world.vote_all("up")
+    return world
+
+
+def standby(address: str) -> Endpoint:
+    return endpoint(f"tcp://{address}:80", priority=1)
+
+
+@pytest.mark.parametrize("after_s", [0, 5, 900])
+def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(after_s: float) -> None:
+    world = refusing((C,), balancer(WWW, A, B, C), w0=(A, B))
+    world.wait(after_s)
+    world.vote_all({A: "down"})
+    world.wait(3)
+    assert world.dns(WWW) == (B,)
+    applied = [message for kind, message in world.log if kind == "applied"]
+    assert f"withdraws {A}" in applied[-1]
+    assert "adds" not in applied[-1]
+    assert "zone-error" in world.kinds()
+    world.vote_all({A: "up"})
+    world.wait(330)
+    assert world.dns(WWW) == (A, B)
+    world.bad = ()
+    world.wait(330)
+    assert world.dns(WWW) == (A, B, C)
+    assert "zone-error" not in world.kinds()
+
+
+def test_refused_addition_never_empties_a_name() -> None:
+    world = refusing((B,), balancer(WWW, A, standby(B)), w0=(A,))
+    world.vote_all({A: "down"})
+    world.wait(1800)
+    assert world.dns(WWW) == (A,)
+    assert world.asked <= 15
+
+
+@pytest.mark.parametrize("good", [B, C, D, E])
+def test_failover_finds_the_one_standby_that_the_provider_accepts(good: str) -> None:
+    bad = tuple(one for one in (B, C, D, E) if one != good)
+    world = refusing(bad, balancer(WWW, A, *map(standby, (B, C, D, E))), w0=(A,))
+    world.vote_all({A: "down"})
+    world.wait(8)
+    assert world.dns(WWW) == (good,)
+
+
+def test_partial_change_respects_min_published() -> None:
+    world = refusing((C,), balancer(WWW, A, B, C, min_published=2), w0=(A, B))
+    world.vote_all({A: "down"})
+    world.wait(120)
+    assert world.dns(WWW) == (A, B)
+
+
+def test_withdrawal_does_not_wait_for_refused_additions_at_other_names() -> None:
+    others = [balancer(name, B, C) for name in NAMES[1:3]]
+    world = refusing((C,), balancer(WWW, A, B), *others, w0=(A, B), w1=(B,), w2=(B,))
+    world.wait(3)
+    assert world.asked == 1
+    assert world.status.zones["example.org"].blocked == "waiting to retry"
+    world.vote_all({A: "down"})
+    assert world.dns(WWW) == (B,)
+
+
+@pytest.mark.parametrize("good", NAMES)
+def test_only_accepted_withdrawal_does_not_wait_for_the_refused_ones(good: str) -> None:
+    world = picky(*(name for name in NAMES if name != good))
+    turn(world, "down")
+    world.wait(10)
+    assert shown(world) == [1 if name == good else 2 for name in NAMES]
+
+
+@pytest.mark.parametrize(("writes", "reads"), [(1, 0), (2, 0), (1, 1)])
+def test_withdrawal_is_retried_promptly_after_a_brief_refusal(writes: int, reads: int) -> None:
+    world = picky()
+    world.fail_write.extend([Failure("refused", "HTTP 403")] * writes)
+    world.fail_read.extend([Failure("refused", "HTTP 403")] * reads)
+    world.vote_all({pair(0)[0]: "down"})
+    world.wait(6)
+    assert shown(world) == [1, 2, 2, 2, 2]
+    assert "zone-error" not in world.kinds()

@@ -311,7 +311,7 @@ def test_refused_write_of_a_blocked_name_is_grouped_under_its_readiness_alert() 
 
 def test_zone_error_has_the_next_step_that_came_with_the_refusal() -> None:
     world = started({})
-    world.fail_write.append(AdvisedFailure("refused", "it is taken", next_step="stop the other"))
+    world.refuse_writes(AdvisedFailure("refused", "it is taken", next_step="stop the other"))
     world.vote_all({pair(3)[0]: "down"})
     world.wait(5)
     assert [r.next for r in world.status.attention if r.kind == "zone-error"] == ["stop the other"]

@@ -153,7 +153,7 @@ def test_change_notification_does_not_delay_a_withdrawal() -> None:
 
 def test_a_zone_that_could_not_be_read_is_tried_at_once_when_it_changes() -> None:
     world = published()
-    world.fail_read.append(Failure("refused", "the server refuses queries for example.org"))
+    world.fail_read.extend([Failure("refused", "the server refuses queries for example.org")] * 2)
     world.feed(ZonesPossiblyChanged(("example.org",)))
     assert "zone-error" in world.kinds()
     world.wait(5)

@@ -344,7 +344,8 @@ class ZoneRegistry:
         else:
             search.missing, search.trouble = False, add_failure(search.trouble, result, now)
             self._record_outage_failure(name, search.trouble, result)
-            search.not_before_mono = now.mono + backoff_s(search.trouble.failures, result)
+            wait_s = backoff_s(search.trouble.failures, result, prompt_retries=1)
+            search.not_before_mono = now.mono + wait_s
         self._lookup_due_mono = min(self._lookup_due_mono, search.not_before_mono)
         if result is None or result.sentence in self._logged_errors:
             return False

@@ -6,12 +6,8 @@ from collections.abc import Mapping, Set as AbstractSet
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dnslb.decide.zones.failure_backoff import (
-    FailureStreak,
-    RefusalQuarantine,
-    add_failure,
-    backoff_s,
-)
+from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backoff_s
+from dnslb.decide.zones.quarantine import RefusalQuarantine
 from dnslb.model.cname import CNAME
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
@@ -244,7 +240,7 @@ class ZoneState:
 
     def _back_off(self, trouble: FailureStreak, failure: Failure, now: Now) -> None:
         """Delay all requests for this zone until the back-off for ``failure`` has ended."""
-        until_mono = now.mono + backoff_s(trouble.failures, failure)
+        until_mono = now.mono + backoff_s(trouble.failures, failure, prompt_retries=1)
         self.not_before_mono = max(self.not_before_mono, until_mono)
 
     def is_confirmed_by(self, reading: ZoneReading) -> bool:
@@ -373,14 +369,14 @@ class ZoneState:
     def record_refusal(self, plan: Plan, failure: Failure, now: Now) -> None:
         """Record a write that the provider refused.
 
-        If a single RRset is or may be the cause, only that RRset is held back. Otherwise the whole
-        zone backs off, which can also happen before the faulty RRset of a larger plan has been
-        identified.
+        If a single RRset is or may be the cause, only that RRset is held back. Otherwise all
+        changes except withdrawals back off, which can also happen before the faulty RRset of a
+        larger plan has been identified.
         """
-        if self.quarantine.record_refusal(plan.changes, failure, now):
-            self.stale = True
-        else:
-            self.record_write_failure(failure, now)
+        self.stale = True
+        if not self.quarantine.record_refusal(plan.changes, failure, now):
+            self.write_trouble = add_failure(self.write_trouble, failure, now)
+            self.quarantine.back_off(now.mono + backoff_s(self.write_trouble.failures, failure))
 
     def clear_write_failures(self) -> None:
         """Clear write failures, because the zone is already in its desired state."""
