@@ -527,7 +527,7 @@ class Balancer:
             if not may_force_up:
                 said = [o if o and o.kind != "force-up" else None for o in said]
             word = _combined_override_kind(said)
-            if word == "drain" and all(o is None or o.site is not None for o in said):
+            if word == "drain" and all(o is None or o.has_last_resort for o in said):
                 spare = "site"
             pairs = zip(said, one.indexes, strict=True)
             priority, state = one.best_available_priority(

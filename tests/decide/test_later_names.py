@@ -75,6 +75,15 @@ def test_override_of_an_earlier_release_does_not_spread() -> None:
     assert (world.dns(A.name), world.dns(B.name)) == ((ONE,), (ONE, TWO))
 
 
+def test_only_later_names_have_the_drained_address_as_a_last_resort() -> None:
+    world = started(A)
+    world.command("drain", TWO)
+    run(reload(world, A, B, balancer(C.name, TWO)), ONE)
+    assert TWO not in world.dns(A.name)
+    assert world.dns(B.name) == world.dns(C.name) == (TWO,)
+    assert run(run(run(world))).dns(B.name) == (ONE,)
+
+
 def test_force_down_has_no_last_resort() -> None:
     world = started(A)
     world.command("force-down", TWO)
