@@ -107,6 +107,7 @@ TITLES: Mapping[str, str] = {
     "rival-writer": "conflicting writer",
     "serial-not-raised": "zone serial not incremented",
     "server-silent": "DNS server unreachable",
+    "service-error": "health check passes despite an error",
     "signatures-ended": "DNSSEC signatures expired",
     "site-degraded": "site degraded",
     "site-down": "site down",

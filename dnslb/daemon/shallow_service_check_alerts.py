@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from dnslb.decide.explanations import join_limited
 from dnslb.model.check_failure_reason import ReasonKind
 from dnslb.model.health import UP, Report
+from dnslb.model.service_protocols import MYSQL_ACCOUNT
 from dnslb.ports import Alerts
 
 _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
@@ -26,10 +27,14 @@ _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
             "only every 5 minutes. A server that hangs, or that fails behind a proxy, could stay "
             "in DNS for that long"
         ),
+        MYSQL_ACCOUNT,
+    ),
+    "service-error": (
         (
-            "on the MySQL server, create an account without password or privileges for the check: "
-            "CREATE USER dnslb@'AGENT_ADDRESS'"
+            "the health check of {endpoints} passes despite the error {error}, which dnslb does "
+            "not treat as a failure"
         ),
+        "if clients get that error too, use an exec check that fails on it",
     ),
 }
 """The message and suggested next step of each alert.
@@ -45,16 +50,16 @@ class ServiceCheckNotices:
 
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
-        self._warnings_by_agent: dict[str, frozenset[tuple[ReasonKind, str]]] = {}
-        """For each agent, the warnings in its latest report, as pairs of reason kind and endpoint
-        URL.
+        self._warnings_by_agent: dict[str, frozenset[tuple[ReasonKind, str, str]]] = {}
+        """For each agent, the warnings in its latest report, as reason kind, endpoint URL and
+        detail.
         """
 
     def add_report(self, report: Report, agents: Collection[str]) -> None:
         """Update the alerts from a report, and forget agents that are not in ``agents``."""
         monitors = report.monitors.monitors
         found = frozenset(
-            (reason.kind, f"{monitors[i].service}://{monitors[i].host_port}")
+            (reason.kind, f"{monitors[i].service}://{monitors[i].host_port}", reason.detail)
             for i, reason in report.reasons.items()
             if reason.kind in _TEXTS and report.votes[i] == UP and monitors[i].service
         )
@@ -64,8 +69,14 @@ class ServiceCheckNotices:
             return
         self._warnings_by_agent = seen
         for kind, (sentence, step) in _TEXTS.items():
-            if urls := sorted({url for some in seen.values() for of, url in some if of == kind}):
-                text = sentence.format(endpoints=join_limited(urls, 3))
+            if errors := {
+                u: e for some in seen.values() for of, u, e in sorted(some) if of == kind
+            }:
+                urls = sorted(errors)
+                # Quote one error, and name only the endpoints that return it.
+                if kind == "service-error":
+                    urls = [url for url in urls if errors[url] == errors[urls[0]]]
+                text = sentence.format(endpoints=join_limited(urls, 3), error=errors[urls[0]])
                 self._alerts.put("info", kind, "health checks", text, step)
             else:
                 self._alerts.clear(kind)

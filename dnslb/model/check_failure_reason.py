@@ -25,9 +25,10 @@ ReasonKind = Literal[
     "certificate-expired",
     "certificate",  # the server's certificate is rejected for any other reason
     "warning",  # a command exited with WARNING, which counts as healthy
-    # healthy: the port is open, but the service's protocol exchange has never completed
+    # healthy: the port is open, but the server has never replied in the service's protocol
     "connect-only",
     "login-refused",  # healthy, but a MySQL server refuses the check's login
+    "service-error",  # healthy, but a service replies with an error that may concern only the check
     "unresolved",  # a CNAME target has no address, or leads back to the published name
     "not-checked",  # a problem on the agent's machine; the check is inconclusive
 ]
@@ -48,6 +49,7 @@ _TEXTS: Mapping[ReasonKind, str] = {
     "connect-only": "accepts connections, but has never completed the protocol exchange: ",
     "login-refused": "the server rejects the health check's login; dnslb retries the login "
     "every 5 minutes",
+    "service-error": "passes despite the error ",
     "unresolved": "does not resolve: ",
     "not-checked": "not checked: ",
 }
@@ -85,7 +87,7 @@ class Reason(NamedTuple):
     @property
     def is_notice(self) -> bool:
         """Whether this reason accompanies a successful check, rather than explaining a failure."""
-        return self.kind in ("warning", "connect-only", "login-refused")
+        return self.kind in ("warning", "connect-only", "login-refused", "service-error")
 
     def __str__(self) -> str:
         return _render(self)

@@ -110,11 +110,18 @@ class Monitor:
     role: Role | None = None
     """The replication role that a Redis server must have; None accepts any."""
     password: SourcedValue | None = None
-    """The password with which a Redis check queries the role."""
+    """The password with which a Redis check logs in."""
     proxy_protocol: ProxyVersion = ""
     """The version of the PROXY protocol header that begins each of the check's connections."""
     cname: CnameCheck | None = None
     """The CNAME whose target this monitor checks; None if an address is published."""
+    user: str = ""
+    """The ACL user as whom a Redis check logs in; "" for the default user."""
+    greeting_s: float = 0.0
+    """How long the check may take once it is connected, if that is longer than ``timeout_s``.
+
+    Like ``service``, it is not part of the id or fingerprint.
+    """
 
     def __post_init__(self) -> None:
         if self.protocol not in PROTOCOLS:
@@ -145,6 +152,10 @@ class Monitor:
         if not 0.01 <= self.timeout_s <= 60:
             raise InvalidValue(
                 f"invalid timeout {self.timeout_s:g}: must be between 0.01 and 60 seconds"
+            )
+        if not 0 <= self.greeting_s <= 60:
+            raise InvalidValue(
+                f"invalid greeting time {self.greeting_s:g}: the limit is 60 seconds"
             )
         if self.host_header is not None and not _HEADER_VALUE.fullmatch(self.host_header):
             raise InvalidValue(f"host-header {self.host_header[:80]!r} is not a host name")
@@ -181,11 +192,10 @@ class Monitor:
             )
         if self.role is not None and (self.service != "redis" or self.role not in ROLES):
             raise InvalidValue(f"{self.kind} checks cannot require the role {self.role!r}")
-        if self.password is not None and self.role is None:
-            raise InvalidValue(
-                "password is set without role, but a Redis check logs in only to verify the "
-                "replication role; set role, or remove password"
-            )
+        if (self.password is not None and self.service != "redis") or (
+            self.user and self.password is None
+        ):
+            raise InvalidValue("a login requires a Redis check with a password")
         if self.proxy_protocol and (
             self.protocol not in TCP_PROTOCOLS or self.proxy_protocol not in get_args(ProxyVersion)
         ):
@@ -228,8 +238,8 @@ class Monitor:
             fields["dead_codes"] = self.dead_codes
         if self.has_script:
             fields["script"] = (self.send, self.expect_text)
-        if self.role is not None:
-            fields["role"] = (self.role, self.password)
+        if self._redis_options:
+            fields["role"] = self._redis_options
         if self.proxy_protocol:
             fields["proxy_protocol"] = self.proxy_protocol
         if self.cname is not None:
@@ -292,6 +302,17 @@ class Monitor:
         return self.service or self.protocol
 
     @property
+    def _redis_options(self) -> tuple[object, ...]:
+        if self.role is None and self.password is None:
+            return ()
+        return (self.role, self.password, self.user) if self.user else (self.role, self.password)
+
+    @property
+    def limit_s(self) -> float:
+        """The time limit of a check whose connection the server has accepted."""
+        return max(self.timeout_s, self.greeting_s)
+
+    @property
     def has_script(self) -> bool:
         """Whether ``send`` or ``expect_text`` is set."""
         return bool(self.send or self.expect_text)
@@ -329,7 +350,7 @@ class Monitor:
         http = () if self.http is None else (self.http,)
         dead = (self.dead_codes,) if self.dead_codes else ()
         script = (self.send, self.expect_text) if self.has_script else ()
-        role = () if self.role is None else ((self.role, self.password),)
+        role = (self._redis_options,) if self._redis_options else ()
         proxy = (self.proxy_protocol,) if self.proxy_protocol else ()
         cname = () if self.cname is None else (self.cname,)
         newer = (*held, *http, *dead, *script, *role, *proxy, *cname)

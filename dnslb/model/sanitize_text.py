@@ -2,7 +2,19 @@
 
 from __future__ import annotations
 
+import re
+
 MESSAGE_LENGTH_MAX = 200
+EXCERPT_LENGTH_MAX = 80
+_MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
+
+
+def excerpt(response: str) -> str:
+    """Return the start of a server's response as one line; "" if it might contain a secret."""
+    text = bounded_message(response)
+    if _MAY_BE_SECRET.search(text[: 2 * EXCERPT_LENGTH_MAX]):
+        return ""
+    return text if len(text) <= EXCERPT_LENGTH_MAX else text[: EXCERPT_LENGTH_MAX - 1] + "…"
 
 
 def bounded_message(text: str) -> str:

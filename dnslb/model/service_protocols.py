@@ -19,6 +19,12 @@ POSTGRES_POOLER = (
     "check that logs in and runs a query, or the Patroni recipe in docs/guides/recipes.md"
 )
 """What ``dnslb init`` and ``dnslb check`` print about a ``postgres`` check of a pooler."""
+MYSQL_ACCOUNT = (
+    "if the check has no account, create one without password or privileges: CREATE USER "
+    "dnslb@'AGENT_ADDRESS'. If it has one, the server may require TLS, which only an exec check "
+    "can use"
+)
+"""The advice for a refused MySQL login. MariaDB returns the same error for both causes."""
 
 _BY_SCHEME: Mapping[str, Service] = {
     **{service: service for service in SERVICES},

@@ -35,6 +35,7 @@ MESSAGES = {
     "exit 1 (warning)": Reason("warning"),
     "connection only: no response in time": Reason("connect-only", "no response in time"),
     "the check's login is refused": Reason("login-refused"),
+    'passes despite the error "ERR no"': Reason("service-error", '"ERR no"'),
     "does not resolve: a. has no address": Reason("unresolved", "a. has no address"),
     "not checked: no route": Reason("not-checked", "no route"),
 }

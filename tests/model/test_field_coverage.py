@@ -28,7 +28,8 @@ COMMAND = Monitor("exec", HOST, 80, "/bin/true")
 TCP = Monitor("tcp", HOST, 6379)
 BASES = {
     "Monitor.role": replace(TCP, service="redis"),
-    "Monitor.password": replace(TCP, service="redis", role="primary"),
+    "Monitor.password": replace(TCP, service="redis"),
+    "Monitor.user": replace(TCP, service="redis", password=SourcedValue("", "secret")),
     "Monitor.dead_codes": COMMAND,
     **dict.fromkeys(("Monitor.service", "Monitor.send", "Monitor.expect_text"), TCP),
 }
@@ -51,6 +52,8 @@ EXAMPLES: dict[str, object] = {
     "Monitor.service": "redis",
     "Monitor.role": "primary",
     "Monitor.password": SourcedValue("", "secret"),
+    "Monitor.user": "dnslb",
+    "Monitor.greeting_s": 10.0,
     "Monitor.send": "version\r\n",
     "Monitor.expect_text": "VERSION",
     "Monitor.proxy_protocol": "v2",
@@ -86,12 +89,14 @@ EXAMPLES: dict[str, object] = {
 EXEMPT: dict[str, dict[str, str]] = {
     "id": {
         "Monitor.service": "0.3.0 reads redis:// as tcp://, and its members must keep their vote",
+        "Monitor.greeting_s": "it is set by default, and older members must keep their vote",
         "Endpoint.priority": "overrides name an endpoint by id and must survive a reload",
         "Endpoint.site": "overrides name an endpoint by id and must survive a reload",
         "Policy": "a policy has no id",
     },
     "fingerprint": {
         "Monitor.service": "0.3.0 reads redis:// as tcp://, and must compute the same digest",
+        "Monitor.greeting_s": "it is set by default, and older members must compute the digest",
         "Monitor.hold": "released versions leave it out; it is in the monitor's id",
         "Policy.returns_at_once": "true for configurations of 0.2.0, which does not hash it",
         "Policy.keeps_ttl": "true for configurations of 0.2.0, which does not hash it",
@@ -104,6 +109,7 @@ EXEMPT: dict[str, dict[str, str]] = {
     },
     "reference": {
         "Monitor.service": "the scheme of the endpoint's URL",
+        "Monitor.greeting_s": "derived: an SMTP check without a timeout",
         "Monitor.protocol": "part of the endpoint's URL",
         "Monitor.host": "part of the endpoint's URL",
         "Monitor.port": "part of the endpoint's URL",

@@ -20,12 +20,12 @@ import trustme
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.monitor import END_OF_INPUT, Monitor
-from dnslb.model.service_protocols import SERVICES, Service
+from dnslb.model.service_protocols import SERVICES, Role, Service
 from dnslb.sources.prober.checks import mysql
 from dnslb.sources.prober.checks.dns import SERVER_FAILURE
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.service_base import ServerStates
+from dnslb.sources.prober.checks.service_base import ServerStates, key_of
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
 from tests.patience import PATIENCE_S
 from tests.sources import both_ways, endpoints
@@ -113,7 +113,7 @@ async def check(
 
 
 def set_completed(states: ServerStates, service: Service, port: int) -> None:
-    states.of(Monitor("tcp", HOST, port, service=service)).has_completed = True
+    states.spoken.add(key_of(Monitor("tcp", HOST, port, service=service)))
 
 
 @pytest.mark.parametrize("service", SERVICES)
@@ -127,36 +127,101 @@ async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service:
     assert script.received == b"".join(RECORDED[service][::2])
 
 
+def postgres_error(code: str, message: str) -> bytes:
+    body = f"SFATAL\0C{code}\0M{message}\0\0".encode()
+    return b"E" + (len(body) + 4).to_bytes(4) + body
+
+
+def mysql_error(code: int, message: str, number: int = 0) -> bytes:
+    body = b"\xff" + code.to_bytes(2, "little") + message.encode()
+    return len(body).to_bytes(3, "little") + bytes([number]) + body
+
+
 @pytest.mark.parametrize(
     ("service", "response", "message"),
     [
         ("redis", b"-NOAUTH Authentication required.\r\n", "success"),
         ("redis", b"-LOADING Redis is loading\r\n", "with the error LOADING"),
-        ("postgres", b"E\0\0\0\x13SFATAL\0C28000\0\0", "success"),
-        ("postgres", b"E\0\0\0\x13SFATAL\0C57P03\0\0", "starting up"),
-        ("mysql", b"\x03\0\0\0\xff\x6a\x04", "success"),
-        ("mysql", b"\x03\0\0\0\xff\x10\x04", "1040, too many connections"),
+        ("redis", b"-MASTERDOWN Link with MASTER is down\r\n", "with the error MASTERDOWN"),
+        ("redis", b"-ERR max number of clients reached\r\n", "max number of clients"),
+        ("redis", b"-ERR unknown\x1b command\r\n", 'despite the error "ERR unknown command"'),
+        ("postgres", postgres_error("28000", "no pg_hba.conf entry"), "success"),
+        ("postgres", postgres_error("57P03", "the database system is starting up"), "starting up"),
+        ("postgres", postgres_error("53300", "sorry, too many clients already"), "too many"),
+        ("postgres", postgres_error("08P01", "no such user"), "success"),
+        ("postgres", postgres_error("08P01", "server login has been failing, try"), "failing"),
+        ("postgres", postgres_error("08P01", "odd"), 'despite the error "08P01 odd"'),
+        ("mysql", mysql_error(1130, "Host is not allowed"), "success"),
+        ("mysql", mysql_error(1040, "Too many"), "1040, too many connections"),
+        ("mysql", mysql_error(1234, "odd"), 'despite the error 1234 "odd"'),
         ("smtp", b"220-mail.example.org\r\n220 ready\r\n", "success"),
         ("smtp", b"421 4.3.2 not now\r\n", "code 421"),
+        ("smtp", b"220-mail.example.org\r\n421 4.3.2 busy\r\n", "code 421"),
+        ("smtp", b"554 5.7.1 client blocked\r\n", 'despite the error "554 5.7.1 client blocked"'),
         ("imap", b"* BYE overloaded\r\n", "rejects connections"),
         ("ssh", b"welcome\r\nSSH-2.0-x\r\n", "success"),
         ("ssh", b"Not allowed at this time\r\n", "success"),
         ("ldap", bytes.fromhex("308400000010 020101 618400000007 0a0130 0400 0400"), "success"),
         ("ldap", bytes.fromhex("300c 020101 6107 0a0134 0400 0400"), "unavailable"),
+        ("ldap", bytes.fromhex("300c 020101 6107 0a0150 0400 0400"), "despite the error LDAP"),
         ("mqtt", b" \x02\0\x05", "success"),
         ("mqtt", b" \x02\0\x03", "unavailable"),
-        *((service, b"hi\r\n" * 50, "the response is not") for service in SERVICES),
+        ("mqtt", b" \x02\0\x01", "despite the error MQTT"),
     ],
     ids=lambda value: value[:24] if isinstance(value, str) else value[:6].hex(),
 )
-async def test_response_decides_the_result(
+async def test_first_reply_decides_the_result_and_proves_the_protocol(
     states: ServerStates, service: Service, response: bytes, message: str
 ) -> None:
-    async with endpoints.serving(Script(RECORDED[service][0], response)) as port:
-        set_completed(states, service, port)
+    script = Script(RECORDED[service][0], response)
+    async with endpoints.serving(script) as port:
         result = await check(service, port, states)
+        script.messages = RECORDED[service][0], b"hi\r\n" * 50
+        foreign = await check(service, port, states)
     assert message in result.message
-    assert result.healthy == (message == "success")
+    assert result.healthy == message.startswith(("success", "despite"))
+    assert (foreign.healthy, foreign.message[:19]) == (False, "the response is not")
+
+
+@pytest.mark.parametrize(
+    ("code", "message", "healthy", "kind"),
+    [
+        (3032, "The server is currently in offline mode", False, "other"),
+        (9999, "The server is currently in offline mode since 03:00", False, "other"),
+        (3159, "Connections using insecure transport are prohibited", True, "service-error"),
+    ],
+)
+async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
+    states: ServerStates, code: int, message: str, healthy: bool, kind: str
+) -> None:
+    script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, mysql_error(code, f"#HY000{message}", 2))
+    async with endpoints.serving(script) as port:
+        result = await check("mysql", port, states)
+        assert await check("mysql", port, states) == result
+    assert (result.healthy, result.reason.kind) == (healthy, kind)
+    assert (f'"{message}"' if healthy else "offline mode") in result.message
+
+
+async def test_unfinished_smtp_greeting_passes_without_a_command(states: ServerStates) -> None:
+    script = Script(b"", b"220-mx.example.org\r\n")
+    async with endpoints.serving(script) as port:
+        set_completed(states, "smtp", port)
+        with trio.fail_after(PATIENCE_S):
+            # A loaded machine may miss the short timeout.
+            while await check("smtp", port, states, 0.3) != SUCCESS:
+                pass
+            await script.saw_fin.wait()
+    assert script.received == b""
+
+
+async def test_late_greeting_passes_within_the_greeting_time(states: ServerStates) -> None:
+    async def serve(stream: trio.abc.Stream) -> None:
+        await trio.sleep(0.1)
+        await stream.send_all(RECORDED["smtp"][1])
+
+    async with endpoints.serving(serve) as port:
+        monitor = Monitor("tcp", HOST, port, service="smtp", timeout_s=0.01, greeting_s=TIMEOUT_S)
+        assert await check_once(monitor, CheckContext(TrustStore())) == SUCCESS
 
 
 @pytest.mark.parametrize("service", ["redis", "mysql"])
@@ -181,23 +246,49 @@ async def test_silence_fails_only_after_a_completed_exchange(states: ServerState
         assert (await check("redis", port, states, 0.05)).reason.kind == "timeout"
 
 
+AUTH = b"*3\r\n$4\r\nAUTH\r\n$2\r\nme\r\n$7\r\nhunter2\r\n"
+PING, ROLE = RECORDED["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
+INFO = b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
+LOGGED_IN = (AUTH, b"+OK\r\n", PING, b"+PONG\r\n")
+REJECTED = (AUTH, b"-ERR unknown command, args: 'hunter2'\r\n", PING, b"-NOAUTH no\r\n")
+PRIMARY = (ROLE, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
+
+
+def replica(link: bytes, down_s: int | None = None) -> tuple[bytes, ...]:
+    role = b"*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$%d\r\n%b\r\n:-1\r\n" % (len(link), link)
+    info = f"role:slave\r\nmaster_link_down_since_seconds:{down_s}\r\n".encode()
+    rest = () if down_s is None else (INFO, b"$%d\r\n%b\r\n" % (len(info), info))
+    return (*LOGGED_IN, ROLE, role, *rest)
+
+
 @pytest.mark.parametrize(
-    ("login", "role", "healthy"),
+    ("role", "messages", "healthy"),
     [
-        pytest.param(b"+OK\r\n", b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n", True, id="primary"),
-        pytest.param(b"+OK\r\n", b"*5\r\n$5\r\nslave\r\n", False, id="replica"),
-        pytest.param(b"-WRONGPASS invalid\r\n", b"", None, id="wrong-password"),
-        pytest.param(b"hi\r\n", b"", False, id="not-redis"),
+        pytest.param("primary", (*LOGGED_IN, *PRIMARY), True, id="primary"),
+        pytest.param("primary", replica(b"connected"), False, id="wrong-role"),
+        pytest.param("primary", (*LOGGED_IN[:3], b"-LOADING\r\n"), False, id="loading"),
+        pytest.param("primary", (*REJECTED, ROLE, b"-NOAUTH no\r\n"), None, id="wrong-password"),
+        pytest.param("primary", (AUTH, b"hi\r\n", PING, b"hi\r\n"), None, id="not-redis"),
+        pytest.param("replica", replica(b"connected"), True, id="replica"),
+        pytest.param("replica", replica(b"connect", 7), True, id="link-lost"),
+        pytest.param("replica", replica(b"sync", -1), False, id="never-synchronized"),
+        pytest.param("replica", replica(b"sync", 1_700_000_000), False, id="old-redis"),
+        pytest.param(None, (*LOGGED_IN[:3], b"-LOADING\r\n"), False, id="loading-without-role"),
+        pytest.param(None, REJECTED, True, id="wrong-password-without-role"),
     ],
 )
-async def test_redis_role_must_match(login: bytes, role: bytes, healthy: bool | None) -> None:
-    requests = b"*2\r\n$4\r\nAUTH\r\n$2\r\npw\r\n", b"*1\r\n$4\r\nROLE\r\n"
-    script = Script(requests[0], login, requests[1], role)
+async def test_redis_login_and_role_add_to_the_check(
+    role: Role | None, messages: tuple[bytes, ...], healthy: bool | None
+) -> None:
+    script, login = Script(*messages), {"user": "me", "password": SourcedValue("", "hunter2")}
     async with endpoints.serving(script) as port:
-        password = SourcedValue("", "pw")
-        monitor = Monitor("tcp", HOST, port, service="redis", role="primary", password=password)
-        assert (await both_ways.check_without_task(monitor)).healthy is healthy
-    assert script.received == b"".join(requests[: 2 if role else 1])
+        monitor = Monitor(
+            "tcp", HOST, port, service="redis", role=role, timeout_s=TIMEOUT_S, **login
+        )
+        result = await both_ways.check_without_task(monitor)
+    assert result.healthy is healthy
+    assert "hunter2" not in result.message
+    assert script.received == b"".join(messages[::2])
 
 
 async def test_refused_mysql_login_is_not_repeated_until_its_time(states: ServerStates) -> None:
@@ -228,9 +319,21 @@ async def test_mysql_checks_share_one_connection_while_the_server_hangs(
     assert script.connections == 1
 
 
+MISMATCH = "the response does not contain 'OK'; received \"VERSION 1.6\""
+
+
+async def test_wrong_response_on_an_open_connection_is_not_called_a_timeout() -> None:
+    async with endpoints.serving(Script(b"", b"VERSION 1.6\r\n")) as port:
+        monitor = Monitor("tcp", HOST, port, expect_text="OK", timeout_s=0.2)
+        with trio.fail_after(PATIENCE_S):
+            # A loaded machine may miss the short timeout.
+            while (await check_once(monitor, CheckContext(TrustStore()))).message != MISMATCH:
+                pass
+
+
 @pytest.mark.parametrize(
     ("expect_text", "message"),
-    [("VERSION", "success"), ("", "success"), ("OK", "the response does not contain 'OK'")],
+    [("VERSION", "success"), ("", "success"), ("OK", MISMATCH)],
 )
 async def test_tcp_check_sends_and_expects_text(expect_text: str, message: str) -> None:
     asked: list[bytes] = []

@@ -84,6 +84,7 @@ class FakeFlight:
         self.scene = scene
         self.is_over = False
         self.delayed_s = 0.0
+        self.failure_so_far = None
         self.is_connected = False
 
     def cancel(self) -> None:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 import pytest
 
 from dnslb.compat.reasons import decode_reason
+from dnslb.model.auto_checks import PAGE
 from dnslb.model.check_failure_reason import Reason
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.monitor import Monitor
@@ -50,6 +51,7 @@ class FakeFlight:
     def __init__(self, is_connected: bool = False) -> None:
         self.cancelled = False
         self.delayed_s = 0.0
+        self.failure_so_far: CheckResult | None = None
         self.is_connected = is_connected
 
     def cancel(self) -> None:
@@ -995,3 +997,68 @@ def test_server_recovers_although_its_rate_limit_refuses_the_follow_up_check(sta
     world.run_until(60)
     votes = [votes[0] for _, votes, _ in world.news if votes[0] != UNKNOWN]
     assert [vote for vote, _ in itertools.groupby(votes)] == [UP, DOWN, UP]
+
+
+def first_vote_at(world: World, index: int, vote: int, after: float) -> float:
+    return next(at for at, votes, _ in world.news if at >= after and votes[index] == vote)
+
+
+@pytest.mark.parametrize(("connects", "down_at"), [(True, 10.0), (False, 1.0)])
+def test_greeting_time_applies_only_once_connected(connects: bool, down_at: float) -> None:
+    monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10, fall=1)
+    world = World(monitor_list(monitor), silent, connects=connects)
+    world.run_until(30)
+    assert first_vote_at(world, 0, DOWN, 0) == pytest.approx(down_at, abs=0.1)
+    assert texts(world.schedule.reasons) == {0: f"timed out after {down_at:g} s"}
+
+
+def test_server_that_greets_after_the_timeout_stays_up() -> None:
+    monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10)
+    world = World(monitor_list(monitor), lambda _, at: (SUCCESS, 6.0 * (at > 5)), connects=True)
+    world.run_until(60)
+    assert (world.schedule.votes, world.schedule.counts.bad) == (bytes([UP]), 0)
+
+
+def test_wrong_response_is_reported_instead_of_the_timeout() -> None:
+    world = World(monitor_list(tcp(1)), silent, connects=True)
+    world.run_until(0.5)
+    world.flights[0].failure_so_far = failed("wrong")
+    world.run_until(1.02)
+    assert texts(world.schedule.reasons) == {0: "wrong"}
+
+
+PAGE_MONITOR = Monitor("http", "192.0.2.1", 80, interval_s=10, timeout_s=10, expect=PAGE)
+BAD_GATEWAY = CheckResult(False, Reason("status", status=502))
+
+
+@pytest.mark.parametrize("recovers_at", [60.0, 62.3, 65.1, 68.8])
+def test_page_is_checked_at_once_when_its_host_is_reachable_again(recovers_at: float) -> None:
+    def answer(_: Monitor, at: float) -> Answered:
+        return None if 15 < at < recovers_at else (SUCCESS, 0.01)
+
+    world = World(monitor_list(PAGE_MONITOR, tcp(1)), answer)
+    world.run_until(80.1)
+    assert first_vote_at(world, 0, DOWN, 0) < recovers_at
+    assert first_vote_at(world, 0, UP, recovers_at) < recovers_at + 1
+    assert world.schedule.in_flight == 0
+
+
+@pytest.mark.parametrize("recovers_at", [22.0, 24.5, 61.0])
+def test_failed_page_is_noticed_to_recover_within_a_second(recovers_at: float) -> None:
+    def answer(_: Monitor, at: float) -> Answered:
+        return BAD_GATEWAY if 15 < at < recovers_at else SUCCESS, 0.01
+
+    world = World(monitor_list(PAGE_MONITOR), answer, connects=True)
+    world.run_until(80)
+    assert first_vote_at(world, 0, DOWN, 0) < recovers_at
+    assert first_vote_at(world, 0, UP, recovers_at) < recovers_at + 1.2
+
+
+def test_page_that_stays_down_returns_to_its_interval() -> None:
+    world = World(
+        monitor_list(PAGE_MONITOR),
+        lambda _, at: (BAD_GATEWAY if at > 15 else SUCCESS, 0.01),
+        connects=True,
+    )
+    world.run_until(800)
+    assert len([at for at in world.starts[PAGE_MONITOR] if 695 < at < 795]) == 10

@@ -59,6 +59,7 @@ MACHINES = {
 class Flight:
     is_over: bool = False
     delayed_s: float = 0.0
+    failure_so_far: None = None
     is_connected: bool = False
 
     def cancel(self) -> None:

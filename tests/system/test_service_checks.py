@@ -125,7 +125,7 @@ async def test_role_check_follows_a_redis_failover() -> None:
         assert (await has("primary"), await has("replica")) == (True, False)
         await command("replicaof", "127.0.0.1", str(server.port))
         await command("config", "set", "requirepass", "pw")
-        assert (await has("primary"), await has("replica")) == (False, True)
+        assert (await has("primary"), await has("replica")) == (False, False)  # not synchronized
         assert await has("replica", "wrong") is None
         assert await checker.check() == SUCCESS
 

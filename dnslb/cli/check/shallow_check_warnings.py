@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import trio
 
 from dnslb.model.monitor import Monitor
-from dnslb.model.service_protocols import POSTGRES_POOLER
+from dnslb.model.service_protocols import MYSQL_ACCOUNT, POSTGRES_POOLER
 from dnslb.sources.prober.checks import mysql, postgres
 from dnslb.sources.prober.checks.service_detection import ask_server, sample_response
 from dnslb.sources.prober.result import CheckResult
@@ -48,17 +48,18 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                 if result.reason.kind == "connect-only":
                     notices[monitor] = (
                         f"accepts connections, but the {monitor.service} exchange failed "
-                        f"({result.reason.detail}). Until that exchange has succeeded once, "
+                        f"({result.reason.detail}). Until the server has replied in that protocol, "
                         "dnslb treats the endpoint as up whenever its port is open"
                     )
                 elif result.reason.kind == "login-refused":
                     notices[monitor] = (
-                        f"{result.message}. To detect a hung server sooner, create an account "
-                        "without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'. "
-                        "That does not detect a failed server behind a pooler such as "
+                        f"{result.message}. To detect a hung server sooner: {MYSQL_ACCOUNT}. "
+                        "A login does not detect a failed server behind a pooler such as "
                         "ProxySQL; for a pooler, use an exec check that logs in and runs a "
                         "query"
                     )
+                elif result.reason.kind == "service-error":
+                    notices[monitor] = result.message
                 elif result.healthy and monitor.kind == "tcp" and monitor.cname is None:
                     nursery.start_soon(look_for_mysql, monitor)
                 elif result.healthy and monitor.kind == "postgres" and monitor.cname is None:

@@ -29,6 +29,7 @@ from dnslb.sources.prober.checks.http_codec import CheckExchange
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CheckContext, check_type_of
 from dnslb.sources.prober.checks.service_base import ServerStates
+from dnslb.sources.prober.checks.spoken_protocols import SpokenProtocols
 from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
 from dnslb.sources.prober.idle_connections import IdleConnections, Place, TrackedRequest
 from dnslb.sources.prober.result import (
@@ -36,6 +37,7 @@ from dnslb.sources.prober.result import (
     NOTHING_ASKED,
     CheckFailed,
     CheckResult,
+    Progress,
     RunningCheck,
     failed_at_once,
 )
@@ -61,6 +63,7 @@ class CheckRunner(Generic[K]):
         trust: TrustStore,
         wake: Callable[[], None],
         resolver: SystemResolver | None = None,
+        spoken: SpokenProtocols | None = None,
     ) -> None:
         self._nursery = nursery
         self._trust = trust
@@ -73,7 +76,7 @@ class CheckRunner(Generic[K]):
         self._ended: list[tuple[K, _TaskCheck[K], CheckResult | None]] = []
         self._idle_connections = IdleConnections[K](self._epoll)
         self._handshake_limiter = HandshakeLimiter()
-        self._servers = ServerStates()
+        self._servers = ServerStates(spoken)
         self._searcher = RegexSearcher(nursery)
         self._targets = TargetResolver(nursery, resolver)
         self._commands = trio.CapacityLimiter(exec_check.AT_ONCE_MAX)
@@ -244,6 +247,7 @@ class _TcpCheck(Generic[K]):
     __slots__ = ("_all", "_epoll", "_fd", "key", "port", "sock", "visit")
 
     delayed_s = 0.0
+    failure_so_far = None
     is_connected = False
     """Always False, because a tcp check ends as soon as it is connected."""
 
@@ -326,6 +330,8 @@ class _HttpCheck(Generic[K]):
         "names",
         "rest",
     )
+
+    failure_so_far = None
 
     def __init__(
         self,
@@ -451,6 +457,7 @@ class _TaskCheck(Generic[K]):
         "_idle_connections",
         "_key",
         "_monitor",
+        "_progress",
         "_request",
         "_scope",
         "_searcher",
@@ -475,6 +482,7 @@ class _TaskCheck(Generic[K]):
         targets: TargetResolver,
     ) -> None:
         self._targets = targets
+        self._progress = Progress()
         self._handshake_limiter = pace
         self._searcher = searcher
         self._request: tuple[AdmittedRequest, float] | None = None
@@ -502,7 +510,9 @@ class _TaskCheck(Generic[K]):
         servers: ServerStates,
     ) -> None:
         with self._scope:
-            result = await self._check(CheckContext(trust, names, self, redirected_to, servers))
+            result = await self._check(
+                CheckContext(trust, names, self, redirected_to, servers, progress=self._progress)
+            )
             if self._end_request(result.healthy):
                 result = AGAIN
             self._ended.append((self._key, self, result))
@@ -537,6 +547,10 @@ class _TaskCheck(Generic[K]):
     def delayed_s(self) -> float:
         waits_s = 0.0 if self._waits_since is None else mono_s() - self._waits_since
         return self._delayed_s + waits_s
+
+    @property
+    def failure_so_far(self) -> CheckResult | None:
+        return self._progress.failure
 
     async def wait_for_server(self, port: int) -> None:
         place = (self._monitor.host, port)

@@ -299,12 +299,14 @@ class Probe:
         """When the check in flight times out.
 
         A healthy server that has accepted the connection gets extra time, in case it is reloading
-        (see `RELOADS`).
+        (see `RELOADS`), and so does any server whose greeting may be delayed.
         """
-        if self.streak.vote != UP or self.has_waited or self.flight is None:
+        if self.flight is None or not self.flight.is_connected:
             return self.deadline_at
-        reload_s = min(RELOADS * self.monitor.timeout_s, RELOADS_S_MAX)
-        return max(self.deadline_at, self.flight.is_connected * (self.began_at + reload_s))
+        limit_s = self.monitor.limit_s
+        if self.streak.vote == UP and not self.has_waited:
+            limit_s = max(limit_s, min(RELOADS * self.monitor.timeout_s, RELOADS_S_MAX))
+        return max(self.deadline_at, self.began_at + limit_s)
 
     @property
     def next_at(self) -> float:
@@ -422,6 +424,15 @@ class Probe:
         """
         return max(RETRY_S, (now - self.turned_at) * RETRY_SHARE)
 
+    def page_retry_s(self, now: float) -> float:
+        """Return the delay before the next check of a page that returns an error.
+
+        The server handles each of these requests, so the delay is longer than `retry_s`.
+        """
+        return max(
+            self.monitor.interval_s / PAGE_RETRIES, (now - self.turned_at) * PAGE_RETRY_SHARE
+        )
+
     def overlaps_at(self, now: float) -> float:
         """Return when to start a second check of an unreachable host while the first is still
         waiting, so that a recovery is noticed sooner; `NEVER` if none is needed.
@@ -449,7 +460,10 @@ class Probe:
         The age limit is ``age_s_max`` plus the monitor's interval and timeout.
         """
         monitor = self.monitor
-        if now - self.checked_at <= monitor.interval_s + monitor.timeout_s + age_s_max:
+        if (
+            now - self.checked_at
+            <= monitor.interval_s + monitor.timeout_s + monitor.greeting_s + age_s_max
+        ):
             return False
         self.round_trip_s = None
         if self.streak.vote == UNKNOWN:
@@ -474,6 +488,10 @@ TOO_SOON_S = 0.25
 """A check that starts within this time after a successful check may exceed the server's rate limit;
 see `is_rate_limited`.
 """
+PAGE_RETRIES = 10
+"""How many times per interval an auto-detected page is checked just after it has failed."""
+PAGE_RETRY_SHARE = 1 / 60
+"""The retry delay for such a page, as a fraction of how long it has been down."""
 RETRY_S = 0.2
 RETRY_SHARE = 1 / 300
 """The retry delay for an unreachable server, as a fraction of how long it has been down.

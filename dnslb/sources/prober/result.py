@@ -33,12 +33,19 @@ class CheckResult(NamedTuple):
         return None if self.healthy else self.reason
 
 
+class Progress:
+    """What a running check has seen so far."""
+
+    failure: CheckResult | None = None
+    """The result to report in place of a timeout, if the server has sent a wrong response."""
+
+
 class RunningCheck(Protocol):
     """A handle for a check in flight.
 
     ``delayed_s`` is how long the check has waited for this process, which was busy with other
     checks. ``is_connected`` is True once the endpoint has accepted the connection and only its
-    response is outstanding.
+    response is outstanding. ``failure_so_far`` is its `Progress.failure`.
     """
 
     @property
@@ -46,6 +53,9 @@ class RunningCheck(Protocol):
 
     @property
     def is_connected(self) -> bool: ...
+
+    @property
+    def failure_so_far(self) -> CheckResult | None: ...
 
     def cancel(self) -> None: ...
 

@@ -162,6 +162,8 @@ class RichMonitor(msgspec.Struct, frozen=True):
     password: str | msgspec.UnsetType = msgspec.UNSET
     connection: WireConnection | msgspec.UnsetType = msgspec.UNSET
     cname: WireCname | msgspec.UnsetType = msgspec.UNSET
+    user: str | msgspec.UnsetType = msgspec.UNSET
+    greeting: float | msgspec.UnsetType = msgspec.UNSET
 
 
 AnyStatus = TypeVar("AnyStatus", LegacyStatus, RichStatus)
@@ -473,6 +475,8 @@ def _to_rich(
         service=monitor.service or msgspec.UNSET,
         role=monitor.role or msgspec.UNSET,
         password=msgspec.UNSET if monitor.password is None else monitor.password.value,
+        user=monitor.user or msgspec.UNSET,
+        greeting=monitor.greeting_s or msgspec.UNSET,
         script=(monitor.send, monitor.expect_text) if monitor.has_script else msgspec.UNSET,
         http=msgspec.UNSET if http is None else http,
         interval=monitor.interval_s,
@@ -571,6 +575,8 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
         service=service_named(item.service or ""),  # an unknown service gets a plain TCP check
         role=item.role or None,
         password=SourcedValue("", item.password) if item.password else None,
+        user=item.user or "",
+        greeting_s=item.greeting or 0.0,
         send=send,
         expect_text=expect_text,
         proxy_protocol=proxy_protocol,

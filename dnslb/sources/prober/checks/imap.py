@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
-from dnslb.sources.prober.result import CheckFailed, failed
+from dnslb.sources.prober.checks.service_base import Reply
+from dnslb.sources.prober.result import failed
 
 
-async def exchange(connection: Connection) -> bytes:
+async def exchange(connection: Connection) -> Reply:
     greeting = (await connection.read_line()).upper()
     if greeting.startswith((b"* OK", b"* PREAUTH")):
-        return b"a LOGOUT\r\n"
+        return Reply(goodbye=b"a LOGOUT\r\n")
     if greeting.startswith(b"* BYE"):
-        raise CheckFailed(failed("the IMAP server rejects connections (BYE)"))
+        return Reply(failed("the IMAP server rejects connections (BYE)"))
     raise unexpected("IMAP")

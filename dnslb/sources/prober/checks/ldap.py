@@ -3,25 +3,28 @@
 from __future__ import annotations
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
-from dnslb.sources.prober.result import CheckFailed, failed
+from dnslb.sources.prober.checks.service_base import Reply, passes_despite
+from dnslb.sources.prober.result import failed
 
 _BIND = bytes.fromhex("300c 020101 6007 020103 0400 8000")
 _UNBIND = bytes.fromhex("3005 020102 4200")
 _SEQUENCE, _INTEGER, _BIND_RESPONSE, _ENUMERATED = 0x30, 0x02, 0x61, 0x0A
-# The LDAP result codes that fail the check. Any other result, such as a ban on anonymous binds,
-# comes from a working server.
-_FAILURES = {51: "busy", 52: "unavailable"}
+_CANNOT_SERVE = {51: "busy", 52: "unavailable"}
+_WORKING = (0, 7, 8, 13, 48, 49, 50, 53)
+"""The result codes for success and for a refused bind, such as an anonymous or unencrypted one."""
 
 
-async def exchange(connection: Connection) -> bytes:
+async def exchange(connection: Connection) -> Reply:
     await connection.send(_BIND)
     await _read_header(connection, _SEQUENCE)
     await connection.read(await _read_header(connection, _INTEGER))
     await _read_header(connection, _BIND_RESPONSE)
     code = int.from_bytes(await connection.read(await _read_header(connection, _ENUMERATED)))
-    if code in _FAILURES:
-        raise CheckFailed(failed(f"the LDAP server is {_FAILURES[code]}, result code {code}"))
-    return _UNBIND
+    if code in _CANNOT_SERVE:
+        return Reply(failed(f"the LDAP server is {_CANNOT_SERVE[code]}, result code {code}"))
+    if code in _WORKING:
+        return Reply(goodbye=_UNBIND)
+    return Reply(passes_despite(f"LDAP result code {code}"), _UNBIND)
 
 
 async def _read_header(connection: Connection, tag: int) -> int:

@@ -24,7 +24,14 @@ from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header, service_base, tcp
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.checks.http import CheckServices
-from dnslb.sources.prober.checks.service_base import ServerState, ServerStates
+from dnslb.sources.prober.checks.service_base import (
+    Reply,
+    ServerState,
+    ServerStates,
+    Session,
+    passes_despite,
+    quoted,
+)
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
 
 REFUSED_RETRY_S = 300.0
@@ -41,7 +48,19 @@ _LOGIN = struct.pack("<IIB23x", _CAPABILITIES, 1 << 24, 33) + b"dnslb\0\0mysql_n
 _QUIT = b"\x01"
 _GREETING, _OK, _AUTH_SWITCH, _ERROR = b"\x0a", b"\x00", b"\xfe", b"\xff"
 _PACKET_BYTES_MAX = 1024
-_OVERLOADED = {1040: "too many connections", 1053: "shutting down", 1135: "cannot create a thread"}
+_OFFLINE_MODE = 3032
+_CANNOT_SERVE = {
+    1040: "too many connections",
+    1041: "out of memory",
+    1047: "not ready for queries",  # a Galera node that is not part of the primary component
+    1053: "shutting down",
+    1135: "cannot create a thread",
+    2003: "the router cannot reach a server",
+    _OFFLINE_MODE: "offline mode",
+    3168: "not available",
+}
+_LOGIN_REFUSED = (1044, 1045, 1698)
+"""The errors that an account for the check can resolve."""
 _HOST_REJECTED = (1129, 1130)
 """The errors by which a working server rejects this host, instead of sending a greeting."""
 
@@ -69,13 +88,13 @@ async def check(
             # process was slow, MySQL has seen the connection, so finish the login instead.
             if is_resting and not _has_data(sock):
                 sock.close()
-                return REFUSED
+                return state.refusal
             _keep_alive(sock)
             proxy_header.send_header(sock, monitor)
-            connection = state.unfinished = Connection(sock)
+            connection = state.unfinished = Session(sock, monitor)
         if keeper is not None:
             keeper.connected()
-        return await service_base.judge(state, until, partial(_finish, connection, state))
+        return (await service_base.judge(partial(_finish, state), connection, states, until)).result
 
 
 async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:
@@ -101,18 +120,21 @@ def _keep_alive(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 5000)
 
 
-async def _finish(connection: Connection, state: ServerState) -> CheckResult:
+async def _finish(state: ServerState, session: Session) -> Reply:
     """Finish the handshake and close the connection; if cancelled, leave it for the next check."""
     try:
-        result = await _log_in(connection, state)
-    except CheckFailed as failure:
-        result = failure.result
+        reply = Reply(await _log_in(session, state))
+    except CheckFailed:
+        _close(state, session)
+        raise
+    _close(state, session)
+    return reply
+
+
+def _close(state: ServerState, session: Session) -> None:
     # The server sends nothing more, so there is no need to wait for it to close.
-    tcp.close_gracefully(connection.sock)
+    tcp.close_gracefully(session.sock)
     state.close()
-    if not result.healthy:
-        raise CheckFailed(result)
-    return result
 
 
 async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
@@ -122,7 +144,7 @@ async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
         kind = payload[:1]
         if kind == _ERROR:
             state.last_error = payload
-            return _result_of_error(int.from_bytes(payload[1:3], "little"), state)
+            return _result_of_error(payload, state)
         if kind == _GREETING and not state.has_sent_login:
             state.has_sent_login = True
             await connection.send(_packet(number + 1, _LOGIN))
@@ -135,15 +157,20 @@ async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
             raise unexpected("MySQL")
 
 
-def _result_of_error(code: int, state: ServerState) -> CheckResult:
-    if code not in _OVERLOADED:
-        if state.has_sent_login:
-            state.refused_at = mono_s()
-            return REFUSED
-        if code in _HOST_REJECTED:
-            return SUCCESS
-    meaning = f", {_OVERLOADED[code]}" if code in _OVERLOADED else ""
-    return failed(f"MySQL responded with error {code}{meaning}")
+def _result_of_error(packet: bytes, state: ServerState) -> CheckResult:
+    code = int.from_bytes(packet[1:3], "little")
+    message = packet[9:] if packet[3:4] == b"#" else packet[3:]  # "#" precedes an SQLSTATE
+    if b"in offline mode" in message:  # newer versions have several codes for it
+        code = _OFFLINE_MODE
+    if code in _CANNOT_SERVE:
+        return failed(f"MySQL responded with error {code}, {_CANNOT_SERVE[code]}")
+    error = f"{code} {quoted(message)}"
+    if not state.has_sent_login:
+        return SUCCESS if code in _HOST_REJECTED else passes_despite(error)
+    state.refused_at = mono_s()
+    unlisted = passes_despite(f"{error}; next login in 5 minutes")
+    state.refusal = REFUSED if code in _LOGIN_REFUSED else unlisted
+    return state.refusal
 
 
 def _packet(number: int, payload: bytes) -> bytes:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 import struct
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
-from dnslb.sources.prober.result import CheckFailed, failed
+from dnslb.sources.prober.checks.service_base import Reply, passes_despite, quoted
+from dnslb.sources.prober.result import SUCCESS, CheckResult, failed
 
 _HEADER = struct.Struct("!cI")
 _PARAMETERS = b"user\0dnslb\0database\0postgres\0\0"
@@ -13,13 +15,36 @@ STARTUP = struct.pack("!IHH", 8 + len(_PARAMETERS), 3, 0) + _PARAMETERS
 _STARTUP_WITHOUT_USER = struct.pack("!IHH", 9, 3, 0) + b"\0"
 _TERMINATE = _HEADER.pack(b"X", 4)
 _AUTHENTICATION_OK = bytes(4)
-_CANNOT_CONNECT_NOW = b"C57P03"
 _MESSAGE_BYTES_MAX = 30_000
+# These patterns match an error as "SQLSTATE message". PgBouncer gives all of its own errors the
+# SQLSTATE 08P01, so only their text tells them apart.
+_CANNOT_SERVE = re.compile(
+    # Insufficient resources, shutdown or startup, system errors, and failed connections.
+    rb"53|57P0[123]|58|0800[136]"
+    rb"|08P01 .*(server login has been failing|cannot connect to server|server conn crashed"
+    rb"|no more connections allowed|query_wait_timeout|server down|shutting down)"
+)
+_LOGIN_REFUSED = re.compile(
+    # Invalid authorization, an unknown database, and a missing privilege.
+    rb"28|3D000|42501"
+    rb"|08P01 .*(no such (user|database)|authentication failed|login rejected|SSL required)"
+)
 
 
-async def exchange(connection: Connection) -> bytes:
+async def exchange(connection: Connection) -> Reply:
+    kind, body = await _start(connection)
+    if kind == b"E":
+        return Reply(_result_of_error(body))
     # The server logs nothing if a client closes when asked for a password.
-    return _TERMINATE if await _start(connection) == (b"R", _AUTHENTICATION_OK) else b""
+    return Reply(goodbye=_TERMINATE if body == _AUTHENTICATION_OK else b"")
+
+
+def _result_of_error(body: bytes) -> CheckResult:
+    fields = {field[:1]: field[1:] for field in body.split(b"\0")}
+    error = b"%b %b" % (fields.get(b"C", b""), fields.get(b"M", b""))
+    if _CANNOT_SERVE.match(error):
+        return failed(f"PostgreSQL responded with the error {quoted(error)}")
+    return SUCCESS if _LOGIN_REFUSED.match(error) else passes_despite(quoted(error))
 
 
 async def is_pooler(connection: Connection) -> bool:
@@ -32,13 +57,15 @@ async def is_pooler(connection: Connection) -> bool:
     return kind == b"E" and not any(field.startswith(b"R") for field in body.split(b"\0"))
 
 
-async def asks_for_password(connection: Connection) -> bool:
-    """Return whether the server asks for a password when a session starts.
+async def asks_for_password(connection: Connection) -> bool | None:
+    """Return whether the server asks for a password when a session starts; None if it cannot serve.
 
     A server that does not ask may log every check.
     """
     kind, body = await _start(connection)
-    return kind == b"R" and body != _AUTHENTICATION_OK
+    if kind == b"E":
+        return False if _result_of_error(body).healthy else None
+    return body != _AUTHENTICATION_OK
 
 
 async def _start(connection: Connection, message: bytes = STARTUP) -> tuple[bytes, bytes]:
@@ -47,9 +74,4 @@ async def _start(connection: Connection, message: bytes = STARTUP) -> tuple[byte
     kind, length = _HEADER.unpack(await connection.read(_HEADER.size))
     if kind not in (b"R", b"E") or not 8 <= length <= _MESSAGE_BYTES_MAX:
         raise unexpected("PostgreSQL")
-    body = await connection.read(length - 4)
-    if kind == b"E" and _CANNOT_CONNECT_NOW in body.split(b"\0"):
-        raise CheckFailed(
-            failed("PostgreSQL is starting up, shutting down or in recovery, SQLSTATE 57P03")
-        )
-    return kind, body
+    return kind, await connection.read(length - 4)

@@ -1,70 +1,104 @@
-"""The ``redis`` check, which sends PING, or queries the replication role."""
+"""The ``redis`` check, which logs in if it can, sends PING, and may query the replication role."""
 
 from __future__ import annotations
 
 import re
-from functools import partial
 
-from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks import service_base
-from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
-from dnslb.sources.prober.checks.http import CheckServices
-from dnslb.sources.prober.result import CheckFailed, CheckResult, failed, not_checked
+from dnslb.sources.prober.checks.buffered_connection import unexpected
+from dnslb.sources.prober.checks.service_base import Reply, Session, passes_despite, quoted
+from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 
-# The replies that count as healthy. A server that demands a login has processed the command, so it
-# is not hung.
-_HEALTHY = (b"+PONG", b"-NOAUTH", b"-NOPERM")
 _ERROR = re.compile(rb"-([A-Z]{1,20})\b")
+_CANNOT_SERVE = re.compile(
+    rb"-(LOADING|MASTERDOWN|CLUSTERDOWN|BUSY|MISCONF|DENIED|ERR max number of clients)\b"
+)
+# A server that demands a login has processed the command, so it is not hung.
+_LOGIN_ERRORS = (b"-NOAUTH", b"-NOPERM")
 _ROLES = {b"master": "primary", b"slave": "replica", b"sentinel": "sentinel"}
-_LOGIN_ERRORS = (b"NOAUTH", b"NOPERM", b"WRONGPASS")
+# A replica that has never had a link to a primary reports -1, or in old versions the Unix time.
+_NEVER_SYNCHRONIZED = re.compile(rb"master_link_down_since_seconds:(-1|\d{10})")
+_LENGTH = re.compile(rb"\$(\d{1,5})")
 
 
-async def exchange(connection: Connection) -> bytes:
-    await connection.send(_command(b"PING"))
-    line = await connection.read_line()
-    if line.startswith(_HEALTHY):
-        return b""
-    if error := _ERROR.match(line):
-        raise CheckFailed(failed(f"Redis responded to PING with the error {error[1].decode()}"))
-    raise unexpected("Redis")
+async def exchange(session: Session) -> Reply:
+    result = await _ping(session)
+    if result.healthy and session.monitor.role is not None:
+        result = await _verify_role(session)
+    return Reply(result)
 
 
-async def check_role(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
-    """Run one check of the server's replication role. The caller enforces the timeout."""
-    states = service_base.ServerStates()
-    # A role check must never pass on the TCP connection alone.
-    states.of(monitor).has_completed = True
-    query = partial(_query_role, monitor)
-    return await service_base.check(query, monitor, states, keeper, may_idle=True)
-
-
-async def _query_role(monitor: Monitor, connection: Connection) -> bytes:
+async def _ping(session: Session) -> CheckResult:
+    monitor = session.monitor
     if monitor.password is not None:
-        await connection.send(_command(b"AUTH", monitor.password.value.encode()))
-        # Tolerate -ERR, which Redis also sends if it needs no password. If the login really failed,
-        # the ROLE command below fails too.
-        if not (line := await connection.read_line()).startswith((b"+OK", b"-ERR")):
-            raise _failure(line)
-    await connection.send(_command(b"ROLE"))
-    if not (line := await connection.read_line()).startswith(b"*"):
-        raise _failure(line)
-    await connection.read_line()  # skip the line with the length of the role's name
-    if (role := _ROLES.get(await connection.read_line())) is None:
+        login = filter(None, (monitor.user, monitor.password.value))
+        # Never quote this reply, which may echo the password. PING shows whether the login worked.
+        line = await _request(session, b"AUTH", *(word.encode() for word in login))
+        if failure := _failure_to_serve(line):
+            return failure
+    line = await _request(session, b"PING")
+    if line.startswith(b"+PONG"):
+        return SUCCESS
+    if not line.startswith(_LOGIN_ERRORS):
+        return _failure_to_serve(line) or passes_despite(_quoted_error(line))
+    if monitor.password is None:
+        return SUCCESS
+    return passes_despite(f"{_quoted_error(line)}; check the user and password settings")
+
+
+async def _verify_role(session: Session) -> CheckResult:
+    if not (line := await _request(session, b"ROLE")).startswith(b"*"):
+        return _without_role("ROLE", line)
+    if (role := _ROLES.get(await _read_string(session))) is None:
         raise unexpected("Redis")
-    if role != monitor.role:
-        raise CheckFailed(failed(f"the Redis server is a {role}, not a {monitor.role}"))
-    return b""
+    if role != session.monitor.role:
+        return failed(f"the Redis server is a {role}, not a {session.monitor.role}")
+    return await _verify_synchronized(session) if role == "replica" else SUCCESS
 
 
-def _failure(line: bytes) -> CheckFailed:
-    if (error := _ERROR.match(line)) is None:
-        return unexpected("Redis")
-    code = error[1].decode()
-    if error[1] in _LOGIN_ERRORS:  # without a login the role is unknown, not wrong
-        return CheckFailed(
-            not_checked(f"Redis returned {code} instead of its role; check the password setting")
-        )
-    return CheckFailed(failed(f"Redis responded with the error {code}"))
+async def _verify_synchronized(session: Session) -> CheckResult:
+    """Read the rest of a replica's reply to ROLE, and fail if it has never had a primary's data."""
+    await _read_string(session)  # the primary's host
+    await session.read_line()  # its port
+    link = await _read_string(session)
+    await session.read_line()  # the replication offset
+    if link == b"connected":
+        return SUCCESS
+    line = await _request(session, b"INFO", b"replication")
+    if (length := _LENGTH.fullmatch(line)) is None:
+        return _without_role("INFO", line)
+    if _NEVER_SYNCHRONIZED.search(await session.read(int(length[1]))):
+        return failed("the Redis replica has not synchronized with a primary since it started")
+    return SUCCESS
+
+
+def _failure_to_serve(line: bytes) -> CheckResult | None:
+    error = _CANNOT_SERVE.match(line)
+    return failed(f"Redis responded with the error {error[1].decode()}") if error else None
+
+
+def _without_role(command: str, line: bytes) -> CheckResult:
+    """Return the result for an error in reply to ``command``: the role is unknown, not wrong."""
+    advice = "; check the user and password settings" if line.startswith(_LOGIN_ERRORS) else ""
+    return _failure_to_serve(line) or not_checked(
+        f"Redis responded to {command} with {_quoted_error(line)}{advice}"
+    )
+
+
+def _quoted_error(line: bytes) -> str:
+    if not _ERROR.match(line):
+        raise unexpected("Redis")
+    return quoted(line[1:])
+
+
+async def _read_string(session: Session) -> bytes:
+    await session.read_line()  # the string's length
+    return await session.read_line()
+
+
+async def _request(session: Session, *words: bytes) -> bytes:
+    """Send a command, and return the first line of the reply."""
+    await session.send(_command(*words))
+    return await session.read_line()
 
 
 def _command(*words: bytes) -> bytes:

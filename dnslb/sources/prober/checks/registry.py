@@ -44,7 +44,7 @@ from dnslb.sources.prober.checks.cname import (
 )
 from dnslb.sources.prober.checks.http import CheckServices, RequestTarget, TrustStore
 from dnslb.sources.prober.checks.service_base import Exchange, ServerStates
-from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, timed_out
+from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, Progress, timed_out
 
 Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
 """How the prober runs a check. A new network protocol uses ``task``.
@@ -78,6 +78,7 @@ class CheckContext(NamedTuple):
     """
     host: HostAddresses | None = None
     """The addresses to check for a CNAME target, from `TargetResolver.find`."""
+    progress: Progress | None = None
 
 
 class Diagnose(typing.Protocol):
@@ -144,7 +145,7 @@ def _check_type(protocol: Protocol) -> CheckType:
             return _task(lambda monitor, _: dns.check(monitor))
         case "tls":
             return CheckType(
-                run=lambda monitor, context: tls.check(monitor, context.trust, context.keeper),
+                run=lambda monitor, c: tls.check(monitor, c.trust, c.keeper, c.progress),
                 runner="task",
                 diagnose=None,
                 needs_trust=True,
@@ -229,14 +230,13 @@ CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     **{name: _check_type(name) for name in PROTOCOLS},
     **{name: _service_type(name) for name in SERVICES},
 }
-_SCRIPTED_TCP = _task(lambda monitor, context: tcp_script.check(monitor, context.keeper))
+_SCRIPTED_TCP = _task(lambda monitor, c: tcp_script.check(monitor, c.keeper, c.progress))
 _PROXIED: Mapping[Protocol | Service, CheckType] = {
     **CHECK_TYPES,
     "tcp": _SCRIPTED_TCP,
     "http": replace(CHECK_TYPES["http"], runner="task"),
 }
 """The check types for monitors with a PROXY header, which the epoll fast paths do not send."""
-_REDIS_ROLE = _task(lambda monitor, context: redis.check_role(monitor, context.keeper))
 
 
 def _check_target(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
@@ -261,8 +261,6 @@ def check_type_of(monitor: Monitor) -> CheckType:
     """Return the implementation of a monitor's check."""
     if monitor.cname is not None:
         return _CNAME_TARGET_CHECKS[monitor.kind]
-    if monitor.role is not None:
-        return _REDIS_ROLE
     if monitor.has_script and monitor.protocol == "tcp":
         return _SCRIPTED_TCP
     return (_PROXIED if monitor.proxy_protocol else CHECK_TYPES)[monitor.kind]
@@ -274,6 +272,7 @@ async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:
         if isinstance(found := await TargetResolver().find(monitor), CheckResult):
             return found
         context = context._replace(host=found)
-    with trio.move_on_after(monitor.timeout_s):
-        return await check_type_of(monitor).run(monitor, context)
-    return timed_out(monitor.timeout_s)
+    progress = Progress()
+    with trio.move_on_after(monitor.limit_s):
+        return await check_type_of(monitor).run(monitor, context._replace(progress=progress))
+    return progress.failure or timed_out(monitor.limit_s)

@@ -1,49 +1,92 @@
 """What all service checks (``redis://``, ``smtp://``...) share.
 
 Releases up to 0.3.0 only connected to these endpoints, so a working configuration may point them at
-a port that speaks TLS or expects the PROXY protocol. A failed exchange therefore counts only once
-this process has completed one with that server. Until then the endpoint is healthy if it accepts
-the connection, and the result has a reason of the kind ``connect-only``.
+a port that speaks TLS or expects the PROXY protocol. A server that has never replied in the
+service's protocol is therefore healthy if it accepts the connection, and the result has a reason of
+the kind ``connect-only``.
+
+Any reply in that protocol counts at once. Each check lists the errors that mean "cannot serve",
+which fail it, and those that only refuse the login. Other errors pass with a notice.
 """
 
 from __future__ import annotations
 
 import math
+import socket
 from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import trio
 
 from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor import Monitor
+from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.buffered_connection import Connection
 from dnslb.sources.prober.checks.http import CheckServices
-from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
+from dnslb.sources.prober.checks.spoken_protocols import ServerKey, SpokenProtocols
+from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, not_checked
 
 TIMEOUT_SHARE = 0.8
 """After this fraction of its timeout, a check gives up optional waits, such as for the server to
 close the connection, so that they cannot make it time out.
 """
 
-Exchange = Callable[[Connection], Awaitable[bytes]]
-"""Talks to a server and returns the goodbye message to send. Raises `CheckFailed`."""
+_QUOTED_LENGTH_MAX = 120
+
+
+class Reply(NamedTuple):
+    """The outcome of an exchange in which the server has spoken the service's protocol."""
+
+    result: CheckResult = SUCCESS
+    goodbye: bytes = b""
+    """The message that ends the session."""
+
+
+class Session(Connection):
+    """The connection of a service check."""
+
+    def __init__(self, sock: socket.socket, monitor: Monitor) -> None:
+        super().__init__(sock)
+        self.monitor = monitor
+        self.until = math.inf
+        """The check's `soft_deadline`."""
+        self.scope = trio.CancelScope()
+        """The scope in which `judge` runs the exchange."""
+        self.provisional: Reply | None = None
+
+    def settle_for(self, reply: Reply) -> None:
+        """Make ``reply`` the outcome unless the exchange returns before the soft deadline."""
+        self.provisional, self.scope.deadline = reply, self.until
+
+
+Exchange = Callable[[Session], Awaitable[Reply]]
+"""Talks to a server. Raises `CheckFailed` if the server does not reply in the protocol."""
+
+
+def quoted(text: bytes) -> str:
+    """Return a server's error message in a form that is safe to show."""
+    return f'"{bounded_message(text.decode(errors="replace"))[:_QUOTED_LENGTH_MAX]}"'
+
+
+def passes_despite(error: str) -> CheckResult:
+    """Return the result for an error that does not show that the server cannot serve."""
+    return CheckResult(True, Reason("service-error", error))
 
 
 @dataclass(slots=True)
 class ServerState:
     """The state that is kept between the checks of one service on one address and port."""
 
-    has_completed: bool = False
-    """Whether a check has ever completed the service's protocol with this server, rather than only
-    connecting.
-    """
     refused_at: float = -math.inf
     """When the server last refused a login, on trio's clock."""
+    refusal: CheckResult = SUCCESS
+    """The result of that login."""
     last_error: bytes = b""
     """The most recent error packet from a MySQL server."""
-    unfinished: Connection | None = None
+    unfinished: Session | None = None
     """The connection of a check that timed out halfway through the protocol.
 
     The next check continues on it.
@@ -66,11 +109,12 @@ class ServerState:
 class ServerStates:
     """The `ServerState` of each checked server. It survives changes of a monitor's options."""
 
-    def __init__(self) -> None:
-        self._states: dict[tuple[str, int, str | None], ServerState] = {}
+    def __init__(self, spoken: SpokenProtocols | None = None) -> None:
+        self.spoken = spoken or SpokenProtocols()
+        self._states: dict[ServerKey, ServerState] = {}
 
     def of(self, monitor: Monitor) -> ServerState:
-        key = monitor.host, monitor.port, monitor.service
+        key = key_of(monitor)
         if (state := self._states.get(key)) is None:
             state = self._states[key] = ServerState()
         return state
@@ -84,31 +128,37 @@ class ServerStates:
         self.retain(())
 
 
+def key_of(monitor: Monitor) -> ServerKey:
+    return monitor.host, monitor.port, monitor.service
+
+
 def soft_deadline(monitor: Monitor) -> float:
     """Return the time by which a check that starts now should stop its optional waits."""
-    return mono_s() + TIMEOUT_SHARE * monitor.timeout_s
+    return mono_s() + TIMEOUT_SHARE * monitor.limit_s
 
 
-async def judge(
-    state: ServerState, until: float, exchange: Callable[[], Awaitable[CheckResult]]
-) -> CheckResult:
-    """Run a protocol exchange on an open connection, and return the check's result.
+async def judge(exchange: Exchange, session: Session, states: ServerStates, until: float) -> Reply:
+    """Run a protocol exchange on an open connection, and return its outcome.
 
-    A failed exchange fails the check only if an exchange with this server has succeeded before.
-    Until then, the check passes as ``connect-only``; the module's docstring explains why.
+    Silence or a foreign response fails the check only if the server has spoken the protocol before;
+    the module's docstring explains why.
     """
-    why = "no response in time"
-    with trio.CancelScope(deadline=math.inf if state.has_completed else until):
+    key, why = key_of(session.monitor), "no response in time"
+    has_spoken = key in states.spoken
+    session.until = until
+    with trio.CancelScope(deadline=math.inf if has_spoken else until) as session.scope:
         try:
-            result = await exchange()
+            session.provisional = await exchange(session)
         except CheckFailed as failure:
-            if state.has_completed or failure.result.healthy is None:
-                return failure.result
+            if has_spoken or session.provisional or failure.result.healthy is None:
+                return Reply(failure.result)
             why = failure.result.message
-        else:
-            state.has_completed = True
-            return result
-    return CheckResult(True, Reason("connect-only", why))
+    if session.provisional is not None:
+        states.spoken.add(key)
+        return session.provisional
+    if session.monitor.role is not None:
+        return Reply(not_checked(f"the role is unknown: the server has never spoken Redis: {why}"))
+    return Reply(CheckResult(True, Reason("connect-only", why)))
 
 
 async def check(
@@ -126,21 +176,14 @@ async def check(
     until = soft_deadline(monitor)
     keeps = may_idle and bool(monitor.hold) and keeper is not None and keeper.begin(monitor.port)
     try:
-        connection = Connection(await proxy_header.connect(monitor))
+        connection = Session(await proxy_header.connect(monitor), monitor)
     except CheckFailed as failure:
         return failure.result
-    goodbye = b""
-
-    async def talk() -> CheckResult:
-        nonlocal goodbye
-        goodbye = await exchange(connection)
-        return SUCCESS
-
     is_kept = False
     try:
         if keeper is not None:
             keeper.connected()
-        result = await judge(states.of(monitor), until, talk)
+        result, goodbye = await judge(exchange, connection, states, until)
         if keeper is not None and keeps and result.healthy:
             keeper.keep(connection.sock)
             is_kept = True

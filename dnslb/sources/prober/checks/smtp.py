@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import re
 
-from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
-from dnslb.sources.prober.result import CheckFailed, failed
+from dnslb.sources.prober.checks.buffered_connection import unexpected
+from dnslb.sources.prober.checks.service_base import Reply, Session, passes_despite, quoted
+from dnslb.sources.prober.result import failed
 
 _REPLY = re.compile(rb"([2-5][0-9]{2})([- ]|$)")
+_CANNOT_SERVE = (b"421", b"450", b"451", b"452", b"521", b"550", b"554")
+_POLICY = re.compile(rb"....[45]\.7\.")
+"""An enhanced status code (RFC 3463, 3.8) that rejects this client, and maybe no other."""
 
 
-async def exchange(connection: Connection) -> bytes:
-    # Sending before the last line of the greeting would make the check look like a spam bot.
-    while reply := _REPLY.match(await connection.read_line()):
+async def exchange(session: Session) -> Reply:
+    while reply := _REPLY.match(line := await session.read_line()):
+        if reply[1] in _CANNOT_SERVE and not _POLICY.match(line):
+            code = reply[1].decode()
+            return Reply(failed(f"the SMTP server sent greeting code {code} instead of 220"))
         if reply[1] != b"220":
-            raise CheckFailed(
-                failed(f"the SMTP server sent greeting code {reply[1].decode()} instead of 220")
-            )
+            return Reply(passes_despite(quoted(line)))
         if reply[2] != b"-":
-            return b"QUIT\r\n"
+            return Reply(goodbye=b"QUIT\r\n")
+        # Postfix's postscreen delays the last line on purpose, and takes a client that sends before
+        # it for a spam bot. So wait as long as possible, and then leave without QUIT.
+        session.settle_for(Reply())
     raise unexpected("SMTP")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
+from dnslb.sources.prober.checks.service_base import Reply
 
 _LINES_MAX = 50
 # OpenSSH sends these lines when it throttles a client, such as a check that never logs in
@@ -10,11 +11,11 @@ _LINES_MAX = 50
 _THROTTLED = (b"Not allowed at this time", b"Exceeded MaxStartups")
 
 
-async def exchange(connection: Connection) -> bytes:
+async def exchange(connection: Connection) -> Reply:
     for _ in range(_LINES_MAX):  # other lines may precede the server's version string
         line = await connection.read_line()
         if line.startswith((b"SSH-2.0-", b"SSH-1.99-")):
-            return b"SSH-2.0-dnslb\r\n"
+            return Reply(goodbye=b"SSH-2.0-dnslb\r\n")
         if line in _THROTTLED:
-            return b""
+            return Reply()
     raise unexpected("SSH")

@@ -6,11 +6,13 @@ import contextlib
 import socket
 
 from dnslb.model.monitor import END_OF_INPUT, Monitor
+from dnslb.model.sanitize_text import excerpt
 from dnslb.sources.prober.checks import mqtt, proxy_header, service_base
 from dnslb.sources.prober.checks.buffered_connection import CLOSED, TOO_LONG, Connection
 from dnslb.sources.prober.checks.http import CheckServices
-from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
+from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, Progress, failed
 
+_EXCERPT_BYTES = 400
 _QUIT_COMMANDS = {
     b"220": b"QUIT\r\n",  # SMTP and FTP
     b"+OK": b"QUIT\r\n",  # POP3
@@ -29,7 +31,7 @@ def goodbye_for(request: bytes, response: bytes) -> bytes:
     return next((bye for hello, bye in _QUIT_COMMANDS.items() if response.startswith(hello)), b"")
 
 
-async def exchange(monitor: Monitor, connection: Connection) -> bytes:
+async def exchange(monitor: Monitor, progress: Progress | None, connection: Connection) -> bytes:
     """Send the monitor's text and wait for the expected one, or for any response if it has none.
 
     Returns the goodbye message. Raises `CheckFailed`.
@@ -42,6 +44,9 @@ async def exchange(monitor: Monitor, connection: Connection) -> bytes:
         else:
             await connection.send(request)
         while monitor.has_script and (not connection.buffer or expected not in connection.buffer):
+            if connection.buffer and progress is not None:
+                # The text may still arrive, so only the timeout ends the wait.
+                progress.failure = _mismatch(monitor, connection)
             await connection.receive_more()
     except CheckFailed as failure:
         # If the check only half-closes the connection, the server's close is a success: only a
@@ -49,13 +54,20 @@ async def exchange(monitor: Monitor, connection: Connection) -> bytes:
         if failure.result == CLOSED and monitor.send == END_OF_INPUT and not expected:
             return b""
         if connection.buffer and failure.result in (CLOSED, TOO_LONG):
-            text = f"the response does not contain {monitor.expect_text[:80]!r}"
-            raise CheckFailed(failed(text)) from failure
+            raise CheckFailed(_mismatch(monitor, connection)) from failure
         raise
     return goodbye_for(request, bytes(connection.buffer))
 
 
-async def check(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
+def _mismatch(monitor: Monitor, connection: Connection) -> CheckResult:
+    words = excerpt(connection.buffer[:_EXCERPT_BYTES].decode(errors="replace"))
+    received = f'; received "{words}"' if words else ""
+    return failed(f"the response does not contain {monitor.expect_text[:80]!r}{received}")
+
+
+async def check(
+    monitor: Monitor, keeper: CheckServices | None, progress: Progress | None = None
+) -> CheckResult:
     """Run one check. The caller enforces the timeout.
 
     A monitor with neither ``send`` nor ``expect-text`` only sends its PROXY header.
@@ -71,7 +83,7 @@ async def check(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
     try:
         if keeper is not None:
             keeper.connected()
-        goodbye = await exchange(monitor, connection)
+        goodbye = await exchange(monitor, progress, connection)
         if keeper is not None and keeps:
             keeper.keep(connection.sock)
             is_kept = True

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
@@ -18,7 +19,7 @@ from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import http, proxy_header, service_base, tcp_script
 from dnslb.sources.prober.checks.buffered_connection import CLOSE_S_MAX, Connection
 from dnslb.sources.prober.checks.http import CheckServices, TrustStore
-from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
+from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, Progress
 
 
 class _EncryptedConnection(Connection):
@@ -55,18 +56,23 @@ class _EncryptedConnection(Connection):
         await Connection(self.sock).close_politely(b"", until)
 
 
-async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | None) -> CheckResult:
+async def check(
+    monitor: Monitor,
+    trust: TrustStore,
+    keeper: CheckServices | None,
+    progress: Progress | None = None,
+) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
-    return await run(monitor, trust, keeper, partial(tcp_script.exchange, monitor))
+    return await run(monitor, trust, keeper, partial(tcp_script.exchange, monitor, progress))
 
 
 async def run(
     monitor: Monitor,
     trust: TrustStore,
     keeper: CheckServices | None,
-    exchange: service_base.Exchange,
+    exchange: Callable[[Connection], Awaitable[bytes]],
 ) -> CheckResult:
-    """Complete the TLS handshake, run ``exchange`` inside TLS, and close the connection."""
+    """Complete the TLS handshake, run ``exchange`` inside TLS, and send the goodbye it returns."""
     until = service_base.soft_deadline(monitor)
     try:
         context = trust.context_for(monitor)
