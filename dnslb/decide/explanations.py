@@ -395,6 +395,8 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
             "check that the AWS credentials belong to the zone's account. If route53-zones is "
             "set, add the zone to it"
         )
+    if provider == "exec":
+        return "add the zone to exec-zones"
     if provider != "file":
         return "create the zone at the provider"
     above = name.partition(".")[2]

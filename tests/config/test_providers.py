@@ -54,11 +54,11 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
         ('[provider."a b"]\ntype = "file"', '1: provider."a b": invalid provider name'),
         (
             "[provider.a]",
-            "1: provider.a.type: required; set it to autodns, bind, cloudflare, file, oct",
+            "1: provider.a.type: required; set it to autodns, bind, cloudflare, exec, file, oct",
         ),
         (
             '[provider.a]\ntype = "fil"',
-            "2: provider.a.type: expected autodns, bind, cloudflare, file, octo",
+            "2: provider.a.type: expected autodns, bind, cloudflare, exec, file, octo",
         ),
         ('[provider.a]\ntype = "file"', "1: provider.a.file-dir: required with provider file"),
         (

@@ -27,7 +27,16 @@ from dnslb.errors import (
 )
 from dnslb.model.lease import Lease
 from dnslb.model.operator_commands import Pause
-from dnslb.model.records import Capabilities, Failure, Plan, Rollback, WriteReceipt
+from dnslb.model.records import (
+    Capabilities,
+    Change,
+    Failure,
+    Plan,
+    Rollback,
+    RRset,
+    RRsetKey,
+    WriteReceipt,
+)
 from tests.daemon.pieces import ZONE, change, lease, plan
 from tests.daemon.worker_bench import OTHERS, Bench, bench
 from tests.doubles.zone_provider import ScriptedProvider
@@ -471,6 +480,19 @@ async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
         assert isinstance(result, WriteReceipt)
         assert [rrset.key.name[0] for rrset in result.rrsets] == list("abcde")
         assert result.basis == "after write 3"
+
+
+async def test_name_that_changes_address_family_is_not_empty_between_batches(
+    autojump_clock: MockClock,
+) -> None:
+    first, name = FIVE[0], FIVE[1].key.name
+    deleted = replace(FIVE[1], after=None, empties_because="it moves to IPv6")
+    key = RRsetKey(name, "AAAA")
+    added = Change(key, None, RRset(key, 60, ("2001:db8::1",)), "a test", "health")
+    async with bench(small_batches()) as b:
+        b.worker.apply_nowait(plan(first, deleted, added))
+        await trio.sleep(1)
+        assert [part.changes for part in b.provider.sent] == [(first, added), (deleted,)]
 
 
 async def test_failure_after_first_batch_is_reported_as_partial_write(

@@ -572,8 +572,12 @@ class ZoneWorker:
 def _split_into_batches(plan: Plan, batch_max: int) -> list[Plan]:
     if len(plan.changes) <= batch_max:
         return [plan]
-    starts = range(0, len(plan.changes), batch_max)
-    return [replace(plan, changes=plan.changes[at : at + batch_max]) for at in starts]
+    # A deletion follows the other changes of its name, so that a name that moves between IPv4 and
+    # IPv6 is not empty between two batches.
+    last = {change.key.name: at for at, change in enumerate(plan.changes)}
+    changes = tuple(sorted(plan.changes, key=lambda one: (last[one.key.name], one.after is None)))
+    starts = range(0, len(changes), batch_max)
+    return [replace(plan, changes=changes[at : at + batch_max]) for at in starts]
 
 
 def _partial_failure(failure: Failure, writes: int) -> Failure:

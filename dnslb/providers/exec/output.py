@@ -1,0 +1,46 @@
+"""Parses the output of ``COMMAND get``: one ``NAME TTL [IN] TYPE VALUE`` per line. No I/O.
+
+Any line that is not understood fails the whole read, because a skipped line would look like a
+record that does not exist.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from dnslb.errors import InvalidValue
+from dnslb.model.cname import ADDRESS_RTYPES
+from dnslb.model.loadbalancer import address_of
+from dnslb.model.names import is_within
+from dnslb.model.sanitize_text import bounded_message
+from dnslb.providers.service_zone import ServiceRecord
+
+_LINE = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(?:IN\s+)?+([A-Z][A-Z0-9-]*)\s+(.+)")
+
+
+def parse_records(output: bytes, zone: str, scrub: Callable[[str], str]) -> list[ServiceRecord]:
+    """Return the records in ``output``, or raise `InvalidValue`.
+
+    ``scrub`` removes secrets from the line that the error quotes.
+    """
+    records = []
+    for number, line in enumerate(output.decode(errors="replace").split("\n"), 1):
+        try:
+            if line.strip():
+                records.append(_parse_line(line.strip(), zone))
+        except InvalidValue as error:
+            shown = bounded_message(scrub(line))
+            raise InvalidValue(f"line {number} is {shown!r}; {error}") from None
+    return records
+
+
+def _parse_line(line: str, zone: str) -> ServiceRecord:
+    if (found := _LINE.fullmatch(line)) is None:
+        raise InvalidValue("expected NAME TTL TYPE VALUE")
+    name, rtype, value = found[1].lower().removesuffix("."), found[3], found[4]
+    if not is_within(name, zone):
+        raise InvalidValue(f"expected a fully qualified name in {zone}")
+    if rtype in ADDRESS_RTYPES and address_of(value, rtype) is None:
+        raise InvalidValue(f"expected one IPv{4 if rtype == 'A' else 6} address")
+    return ServiceRecord(name, rtype, int(found[2]), value)

@@ -1,0 +1,152 @@
+"""A provider that reads and writes records by running the operator's own command.
+
+``COMMAND get ZONE NAME...`` prints the records at those names, and
+``COMMAND set ZONE NAME TYPE TTL [VALUE...]`` replaces one RRset. `docs/providers/exec.md` is the
+contract.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+import trio
+
+from dnslb.errors import (
+    InvalidValue,
+    OutcomeUnknown,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
+from dnslb.model.names import marker_name
+from dnslb.model.records import Capabilities
+from dnslb.model.wildcards import find_wildcards, wildcards_above
+from dnslb.net.clock import Clock
+from dnslb.providers.exec.command import CALL_S_MAX, DnsCommand
+from dnslb.providers.exec.output import parse_records
+from dnslb.providers.generic_provider import AsyncCache, ServiceProvider
+from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
+
+BATCH_MAX = 10
+"""The maximum number of changes per write. Each is one call, and all share the write timeout."""
+NAMES_PER_CALL_MAX = 500
+AT_ONCE_MAX = 8
+"""The maximum number of concurrent commands for routine reads, and again for writes."""
+_WITHOUT_TXT = 'if the server cannot store TXT records, set exec-ownership = "off"'
+
+
+class ExecProvider(ServiceProvider):
+    """The DNS provider that writes ``zones`` through a command."""
+
+    def __init__(
+        self,
+        command: DnsCommand,
+        zones: Collection[str],
+        owner_id: str,
+        *,
+        ownership: bool = True,
+        clock: Clock | None = None,
+    ) -> None:
+        capabilities = Capabilities(batch_max=BATCH_MAX, write_s_max=CALL_S_MAX)
+        service = ExecService(command, zones, ownership=ownership)
+        super().__init__(service, owner_id, capabilities, ownership=ownership, clock=clock)
+
+
+class ExecService:
+    """Implements `dnslb.providers.generic_provider.DnsService` with a command."""
+
+    name = "exec-command"
+    compares = False
+    keeps_ttls = False
+
+    def __init__(self, command: DnsCommand, zones: Collection[str], *, ownership: bool) -> None:
+        async def configured() -> Collection[str]:
+            await trio.lowlevel.checkpoint()
+            return zones
+
+        self.zones = AsyncCache(configured)
+        # Separate limits, so that a failover does not wait for the routine reads of other zones.
+        self._reading, self._writing = (
+            ExecSession(command, zones, ownership, trio.Semaphore(AT_ONCE_MAX)) for _ in range(2)
+        )
+
+    def session(self, purpose: str = "") -> ExecSession:
+        return self._writing if purpose else self._reading
+
+
+@dataclass(frozen=True, slots=True)
+class ExecSession:
+    """Implements `dnslb.providers.generic_provider.ServiceSession`; it has no state of its own."""
+
+    command: DnsCommand
+    zones: Collection[str]
+    ownership: bool
+    slots: trio.Semaphore
+
+    async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
+        if zone not in self.zones:
+            raise ProviderRefusal(f"{zone} is not listed in exec-zones")
+        plain = set(names) - {marker_name(zone)}
+        wanted = plain.union(*(wildcards_above(name, zone) for name in plain))
+        if self.ownership:
+            wanted.add(marker_name(zone))
+        ordered = sorted(wanted)
+        records: list[ServiceRecord] = []
+        for at in range(0, len(ordered), NAMES_PER_CALL_MAX):
+            records += await self._get(zone, ordered[at : at + NAMES_PER_CALL_MAX])
+        wildcards = find_wildcards(zone, plain, ((one.name, one.rtype) for one in records))
+        # The rest of the zone was not read, so it never counts as empty.
+        total = len(records) + 1
+        return ZoneContents([r for r in records if r.name in names], total, wildcards=wildcards)
+
+    async def _get(self, zone: str, names: Sequence[str]) -> list[ServiceRecord]:
+        async with self.slots:
+            ended = await self.command.run(["get", zone, *names])
+        if ended.code != 0:
+            raise self.command.failure(ProviderTemporary, f"get {zone}", ended)
+        try:
+            records = parse_records(ended.stdout, zone, self.command.scrub)
+        except InvalidValue as error:
+            raise ProviderRefusal(f"invalid output of exec-command 'get {zone}': {error}") from None
+        wanted = frozenset(names)
+        return [one for one in records if one.name in wanted]
+
+    async def prepare_edits(
+        self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
+    ) -> None:
+        await trio.lowlevel.checkpoint()
+
+    async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
+        """Apply ``edits`` one by one. A name that the command rejects does not hold up others."""
+        failures: dict[str, ProviderError] = {}
+        # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
+        for edit in sorted(edits, key=lambda edit: not edit.values):
+            name, rtype = edit.key
+            if name in failures and not edit.values:
+                continue
+            async with self.slots:
+                ttl = edit.ttl if edit.values else 0
+                ended = await self.command.run(["set", zone, name, rtype, str(ttl), *edit.values])
+            if ended.code != 0:
+                call = f"set {zone} {name} {rtype}"
+                failures[name] = self.command.failure(OutcomeUnknown, call, ended)
+            if ended.code is None:
+                break
+        if (failure := failures.get(marker_name(zone))) is not None:
+            raise OutcomeUnknown(f"{failure}; {_WITHOUT_TXT}")
+        if failures:
+            raise next(iter(failures.values()))
+        if any(edit.key.name == marker_name(zone) and edit.values for edit in edits):
+            await self._check_marker_stored(zone)
+
+    async def _check_marker_stored(self, zone: str) -> None:
+        """Raise if the command dropped the marker; otherwise another writer would be blamed."""
+        if not await self._get(zone, [marker_name(zone)]):
+            raise OutcomeUnknown(
+                f"exec-command accepted the ownership marker of {zone}, but 'get' does not return "
+                f"it; {_WITHOUT_TXT}"
+            )
+
+    async def aclose(self) -> None:
+        await trio.lowlevel.checkpoint()

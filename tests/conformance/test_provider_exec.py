@@ -1,0 +1,157 @@
+"""Runs the conformance suites against the exec provider: with a strict script that keeps records in
+files, and with the lexicon example against a real PowerDNS.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+
+from dnslb.errors import OutcomeUnknown
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import RRset, RRsetKey
+from dnslb.providers import marker
+from dnslb.providers.exec.command import DnsCommand
+from dnslb.providers.exec.provider import ExecProvider
+from tests.conformance.cname import CnameSuite, cname
+from tests.conformance.fence import FenceBench, FenceSuite
+from tests.conformance.provider import (
+    ALIAS,
+    ALIAS_TARGET,
+    API,
+    INNER_ZONE,
+    NAMES,
+    NEW,
+    RECORDS,
+    TOKEN,
+    WWW,
+    ZONE,
+    ProviderBench,
+    ProviderSuite,
+    rrset,
+    write,
+)
+from tests.conformance.test_provider_powerdns import MARKER, PowerDnsBench
+from tests.system.pdns import KEY, Pdns, pdns, pdns_server
+
+__all__ = ["pdns", "pdns_server"]
+LEXICON = Path(__file__).parents[2] / "docs/deploy/exec/lexicon"
+SCRIPT = r"""
+set -euf
+file=$1/$3 action=$2
+shift 3
+case $action in
+get) awk -v names=" $* " 'index(names, " " $1 " ")' "$file" ;;
+set)
+    name=$1 type=$2 ttl=$3
+    shift 3
+    awk -v name="$name" -v type="$type" '$1 != name || $3 != type' "$file" >"$file.new"
+    for value; do echo "$name $ttl $type $value"; done >>"$file.new"
+    mv "$file.new" "$file" ;;
+*) exit 64 ;;
+esac
+"""
+
+
+class ScriptBench:
+    def __init__(self, directory: Path) -> None:
+        self.file = directory / ZONE
+        self.file.write_text(f'{WWW} 60 TXT "at our name"\nother.{ZONE} 60 A 198.51.100.2\n')
+        for one in (*RECORDS, cname(f"{ALIAS_TARGET}.", ALIAS)):
+            self._store(one.key, one)
+        self.mark(TOKEN)
+        command = DnsCommand(shlex.join(["sh", "-c", SCRIPT, "script", str(directory)]))
+        self.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
+
+    def _lines(self) -> dict[str, tuple[str, str]]:
+        lines = self.file.read_text().splitlines(keepends=True)
+        return {line: (line.split()[0], line.split()[2]) for line in lines}
+
+    def _store(self, key: RRsetKey, new: RRset | None) -> None:
+        lines = [line for line, its in self._lines().items() if its != key]
+        if new is not None:
+            lines += [f"{key.name} {new.ttl} {key.rtype} {value}\n" for value in new.values]
+        self.file.write_text("".join(lines))
+
+    def mark(self, token: FencingToken) -> None:
+        key = RRsetKey(MARKER, "TXT")
+        self._store(key, RRset(key, 300, (marker.format_marker(token),)))
+
+    async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
+        self._store(key, rrset)
+
+    async def set_cname(self, name: str, target: str) -> None:
+        self._store(RRsetKey(name, "CNAME"), cname(f"{target}.", name))
+
+    async def break_zone(self) -> None:
+        self.file.unlink()
+
+    async def foreign(self) -> object:
+        ours = {(name, rtype) for name in (WWW, API, NEW) for rtype in ("A", "AAAA")}
+        return {line for line, key in self._lines().items() if key not in ours}
+
+
+class TestExec(ProviderSuite, FenceSuite, CnameSuite):
+    async def mark(self, bench: FenceBench, token: FencingToken) -> None:
+        assert isinstance(bench, ScriptBench)
+        bench.mark(token)
+
+    @pytest.fixture
+    def bench(self, tmp_path: Path) -> ScriptBench:
+        return ScriptBench(tmp_path)
+
+
+@pytest.fixture
+def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PowerDnsBench:
+    if importlib.util.find_spec("lexicon") is None:
+        pytest.skip("dns-lexicon is not installed")
+    settings = tmp_path / "lexicon.yml"
+    settings.write_text(f"provider_name: powerdns\npowerdns:\n  pdns_server: {pdns.url}\n")
+    monkeypatch.setenv("LEXICON_POWERDNS_AUTH_TOKEN", KEY)
+    line = shlex.join([sys.executable, str(LEXICON), str(settings)])
+    command = DnsCommand(line, ["LEXICON_POWERDNS_AUTH_TOKEN"])
+    bench = PowerDnsBench(pdns)
+    bench.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
+    return bench
+
+
+async def test_lexicon_example_replaces_an_address_at_powerdns(lexicon: PowerDnsBench) -> None:
+    foreign, wanted = await lexicon.foreign(), rrset(WWW, "192.0.2.1", "192.0.2.3")
+    await write(lexicon.provider, {wanted.key: wanted}, NAMES)
+    assert lexicon.server.records(ZONE)[wanted.key] == (60, list(wanted.values))
+    assert await lexicon.foreign() == foreign
+
+
+_KEEPS_TTL = "lexicon keeps the TTL of an existing RRset; dnslb reports that in a notice"
+_APPENDS_ZONE = "lexicon appends the zone to a CNAME's target; dnslb still sees the CNAME"
+LEXICON_LIMITS = {
+    "test_write_does_exactly_what_the_plan_says[ttl]": _KEEPS_TTL,
+    "test_write_does_exactly_what_the_plan_says[several]": _KEEPS_TTL,
+    "test_read_reports_a_cname_both_as_an_alias_and_as_an_rrset": _APPENDS_ZONE,
+    "test_cname_that_has_appeared_is_a_conflict": _APPENDS_ZONE,
+}
+
+
+@pytest.mark.long
+class TestLexicon(ProviderSuite, FenceSuite):
+    async def mark(self, bench: FenceBench, token: FencingToken) -> None:
+        assert isinstance(bench, PowerDnsBench)
+        key = RRsetKey(MARKER, "TXT")
+        await bench.edit(key, RRset(key, 300, (f'"{marker.format_marker(token)}"',)))
+
+    @pytest.fixture
+    def bench(self, lexicon: PowerDnsBench, request: pytest.FixtureRequest) -> PowerDnsBench:
+        if reason := LEXICON_LIMITS.get(request.node.name):
+            raises = pytest.RaisesGroup(AssertionError)
+            request.applymarker(pytest.mark.xfail(reason=reason, raises=raises))
+        return lexicon
+
+    async def test_cname_is_refused_rather_than_deleted_first(self, bench: ProviderBench) -> None:
+        foreign, wanted = await bench.foreign(), cname("other.example.net.", ALIAS)
+        with pytest.raises(OutcomeUnknown, match="cannot replace a CNAME"):
+            await write(bench.provider, {wanted.key: wanted}, frozenset({ALIAS}))
+        assert await bench.foreign() == foreign

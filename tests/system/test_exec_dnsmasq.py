@@ -1,0 +1,80 @@
+"""The daemon as a process, publishing with the hosts file example to a real dnsmasq."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import dns.exception
+import dns.message
+import dns.query
+import pytest
+
+from tests.system import daemons
+from tests.system.ports import HOST, free_port
+from tests.system.stage import Stage
+
+HOSTS = Path(__file__).parents[2] / "docs/deploy/exec/hosts"
+
+
+@pytest.fixture
+def dnsmasq(tmp_path: Path) -> Iterator[int]:
+    """Start dnsmasq with the manual's settings and no upstream server, and yield its port."""
+    program = shutil.which("dnsmasq", path=f"{os.environ['PATH']}:/usr/sbin")
+    if program is None:
+        pytest.skip("dnsmasq is not installed (Debian: dnsmasq-base)")
+    (tmp_path / "hosts.d").mkdir()
+    port = free_port()
+    command = [
+        *(program, "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"),
+        *("--bind-interfaces", f"--listen-address={HOST}", f"--port={port}"),
+        *(f"--hostsdir={tmp_path}/hosts.d", "--local=/example.org/", "--local-ttl=60"),
+    ]
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
+        yield port
+        process.kill()
+
+
+@pytest.fixture
+def stage(tmp_path: Path, dnsmasq: int) -> Iterator[Stage]:
+    publisher = (
+        f'provider = "exec"\nowner-id = "tests"\nexec-command = "{HOSTS} {tmp_path}/hosts.d/x"\n'
+        f'exec-zones = ["example.org"]\nexec-ownership = "off"\n'
+        f'verify-servers = "{HOST}:{dnsmasq}"\n'
+    )
+    made = Stage(tmp_path, publisher=publisher)
+    yield made
+    made.close()
+
+
+def served(port: int) -> set[str]:
+    query = dns.message.make_query("www.example.org", "A")
+    try:
+        response = dns.query.udp(query, HOST, timeout=1, port=port)
+    except dns.exception.Timeout:
+        return set()
+    return {str(rdata) for found in response.answer for rdata in found}
+
+
+def test_failover_and_recovery_reach_dnsmasq(stage: Stage, dnsmasq: int) -> None:
+    # A first run that ends cleanly, so that the second need not wait for a predecessor's write.
+    stage.start()
+    assert stage.stop() == 0
+    stage.start()
+    stage.wait(lambda: served(dnsmasq) == {"192.0.2.1", "192.0.2.2"})
+    stage.wait(lambda: "event=published" in stage.log)
+    stage.endpoints[1].down()
+    stage.wait(lambda: served(dnsmasq) == {"192.0.2.1"})
+    stage.endpoints[1].up()
+    stage.wait(lambda: served(dnsmasq) == {"192.0.2.1", "192.0.2.2"})
+
+
+def test_canary_passes_with_dnsmasq(stage: Stage) -> None:
+    done = daemons.run(
+        "check", "provider", "-cfg", str(stage.config), "--canary", "canary.example.org"
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert (stage.directory / "hosts.d/x").read_text() == ""
