@@ -105,6 +105,7 @@ TITLES: Mapping[str, str] = {
     "response-stale": "stale health check response",
     "response-static": "health check now gets a static file",
     "rival-writer": "conflicting writer",
+    "role-unchecked": "role not verified",
     "serial-not-raised": "zone serial not incremented",
     "server-silent": "DNS server unreachable",
     "service-error": "health check passes despite an error",

@@ -106,7 +106,7 @@ class CheckKeys:
         "timeout",
         duration(0.01, 60),
         None,
-        "timeout of one health check",
+        "timeout of one health check; without it, `smtp` waits 10 s for the greeting",
     )
     rise = Flag[Any](
         "rise",
@@ -197,14 +197,14 @@ class RequestKeys:
         "user",
         TEXT,
         None,
-        "user name for HTTP Basic authentication; may be `env:NAME` or `file:PATH`",
+        "user name for HTTP Basic authentication or for Redis; may be `env:NAME` or `file:PATH`",
         "none",
     )
     password = Flag[Any](
         "password",
         SECRET,
         None,
-        "password for HTTP Basic authentication or, with `role`, for Redis",
+        "password for HTTP Basic authentication or for Redis",
         "none",
     )
     token = Flag[Any](
@@ -294,7 +294,7 @@ class RedisKeys:
         "role",
         choice(*ROLES),
         None,
-        "the replication role that a `redis` endpoint must have to be healthy",
+        "the replication role that each endpoint must have to be healthy; it needs a `redis` check",
         "any",
     )
 

@@ -539,7 +539,9 @@ class Balancer:
             priority, state = one.best_available_priority(
                 [VOTE_WORDS[votes.states[i]] for i in one.indexes]
             )
-        if state == "down" and one.address in self.lb.visits.unseen:
+        if (state == "down" and one.address in self.lb.visits.unseen) or (
+            state == "up" and word != "force-up" and self.lb.lacks_role_check(one.address, priority)
+        ):
             state = "unknown"
         is_ordered = word is not None or one.address in cordoned
         if state != damper.state:
@@ -951,7 +953,7 @@ class Balancer:
         """Return a function that builds the endpoint views of this evaluation on demand."""
         endpoints, indexes, since = self.lb.endpoints, self.indexes, self._since_wall
         plain, unseen = frozenset(self.lb.visits.checks), self.lb.visits.unseen
-        rows = self._rows
+        rows, lacks_role_check = self._rows, self.lb.lacks_role_check
         desired = frozenset(self.desired.addresses)
         shown = {
             c.address: self._address_status(a, c, desired, now)
@@ -978,6 +980,11 @@ class Balancer:
                 if verdict.state == "down" and endpoint.address in unseen:
                     verdict = verdict._replace(state="unknown")
                     text += "; its health counts as unknown until it passes an auto-detected check"
+                elif verdict.state == "up" and lacks_role_check(
+                    endpoint.address, endpoint.priority
+                ):
+                    verdict = verdict._replace(state="unknown")
+                    text += "; its health counts as unknown, because no check verifies its role"
                 if one.awaits_approval:
                     text = f"{explanations.AWAITS_APPROVAL}; {text}"
                 elif verdict.state == "down" and one.lives_otherwise and not override:

@@ -226,7 +226,8 @@ def _health_of(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _
             overrides.setdefault(endpoint.address, set()).add(override.kind)
         is_forced_up = override is not None and override.kind == "force-up"
         seen = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
-        seen.add(UP if is_forced_up else vote)
+        lacks_role = vote == UP and lb.lacks_role_check(endpoint.address, endpoint.priority)
+        seen.add(UP if is_forced_up else UNKNOWN if lacks_role else vote)
     health, removed = _Health(), {one.address for one in lb.removed}
     for address, by_priority in tiers.items():
         priority = min((p for p, seen in by_priority.items() if DOWN not in seen), default=None)

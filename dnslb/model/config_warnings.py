@@ -38,6 +38,18 @@ def find_config_warnings(
             f"{lb.name} is configured to publish {address}, which clients cannot reach",
             'write each endpoint as { monitor = "URL", address = "PUBLIC_IP" }',
         )
+    lacking = (
+        one.address for one in lb.endpoints if lb.lacks_role_check(one.address, one.priority)
+    )
+    if lb.role is not None and (unchecked := list(dict.fromkeys(lacking))):
+        more = f" and {len(unchecked) - 1} more" if unchecked[1:] else ""
+        yield ConfigWarning(
+            "role-unchecked",
+            f'{lb.name} requires role = "{lb.role}", but no check verifies the role of '
+            f"{unchecked[0]}{more}. Such an address is withdrawn if its check fails, but never "
+            "added to DNS",
+            "give each address a redis:// check, or remove role",
+        )
     for source in lb.sources:
         place = source.place.removesuffix(".")
         published = [one.address for one in source.patterns if one.address != ANY_ADDRESS]

@@ -121,11 +121,14 @@ class MonitorList:
         """The id of each monitor in messages between agents and members, unique within this list.
 
         A service check (such as MySQL) has the same `Monitor.id` as a plain TCP check of the same
-        port. If the list has both, the service's name is appended to the id of the service check.
+        port. If the list has both, the service's name is appended to the id of the service check,
+        and so is any greeting time.
         """
         counts = Counter(monitor.id for monitor in self.monitors)
         return tuple(
-            f"{one.id}-{one.service}" if one.service and counts[one.id] > 1 else one.id
+            f"{one.id}-{one.service}{one.greeting_s or ''}"
+            if one.service and counts[one.id] > 1
+            else one.id
             for one in self.monitors
         )
 

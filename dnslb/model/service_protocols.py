@@ -13,6 +13,11 @@ Service = Literal["imap", "ldap", "mqtt", "mysql", "postgres", "redis", "smtp", 
 SERVICES: tuple[Service, ...] = get_args(Service)
 Role = Literal["primary", "replica"]
 ROLES: tuple[Role, ...] = get_args(Role)
+SMTP_GREETING_S = 10.0
+"""How long an SMTP check without a configured timeout may wait for the greeting.
+
+Mail servers delay it on purpose to catch spam bots, Postfix's postscreen by 6 s.
+"""
 POSTGRES_POOLER = (
     "a connection pooler such as PgBouncer handles the login on PostgreSQL's behalf, "
     "so the address can stay in DNS while PostgreSQL is down. To detect that, use an exec "

@@ -16,7 +16,7 @@ COMPUTED_KINDS = {
     *(f"{a}-{b}" for a in ("ending", "endless") for b in ("drain", "force-up", "force-down")),
     *("check-cached", "check-static", "check-proxy", "response-stale", "response-static"),
     *("connect-only", "login-refused", "loopback-published", "circular-check", "long-ttl"),
-    *("delegated-elsewhere", "signatures-ended", "service-error"),
+    *("delegated-elsewhere", "signatures-ended", "service-error", "role-unchecked"),
 }
 """The kinds that reach their alert through a variable, where `kinds_in_source` cannot see them."""
 

@@ -8,7 +8,9 @@ import msgspec
 import pytest
 
 from dnslb.journal.redaction import redact_monitors
+from dnslb.model.config_warnings import find_config_warnings
 from dnslb.model.health import DOWN, UP
+from dnslb.model.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.service_protocols import SERVICES
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
@@ -34,7 +36,9 @@ def test_service_check_keeps_the_identity_of_the_tcp_check(loader: Loader, servi
 def test_older_agents_get_a_service_check_as_a_tcp_check(loader: Loader) -> None:
     new, old = (wire(loader, f'endpoints = ["{one}://192.0.2.1:25"]') for one in ("smtp", "tcp"))
     assert new.legacy_body == old.legacy_body
-    assert json.loads(new.rich_body) == [{**json.loads(old.rich_body)[0], "service": "smtp"}]
+    assert json.loads(new.rich_body) == [
+        {**json.loads(old.rich_body)[0], "service": "smtp", "greeting": 10}
+    ]
 
 
 def test_service_check_and_tcp_check_of_one_port_get_separate_votes(loader: Loader) -> None:
@@ -106,3 +110,38 @@ def test_send_and_expect_text_apply_to_tls_checks(loader: Loader) -> None:
     sent = wire(loader, 'endpoints = ["tls://192.0.2.1:9"]\nsend = "a\\u0000"\nexpect-text = " b"')
     (entry,) = json.loads(sent.rich_body)
     assert (entry["check"], entry["script"]) == ("tls://192.0.2.1:9", ["a\0", " b"])
+
+
+def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: Loader) -> None:
+    smtp = 'endpoints = ["smtp://192.0.2.1"]\n'
+    both = wire(loader, f'{smtp}[lb."b.example.org"]\n{smtp}timeout = 1').monitors
+    assert [(one.timeout_s, one.limit_s) for one in both.monitors] == [(1, 10), (1, 1)]
+    assert len(set(both.ids)) == 2
+
+
+def test_redis_login_needs_no_role(loader: Loader) -> None:
+    toml = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "hunter2"'
+    (monitor,) = read_monitors(wire(loader, toml).rich_body, rich=True).monitors.monitors
+    assert monitor.password is not None
+    assert (monitor.user, monitor.password.value, monitor.role) == ("me", "hunter2", None)
+    assert "no effect" not in "".join(loader.load(LB + toml).warnings)
+
+
+@pytest.mark.parametrize(
+    ("keys", "error"),
+    [('user = "me"', "user is set without password"), ('role = "primary"\ntoken = "a"', "token")],
+)
+def test_incomplete_redis_login_gets_one_error(loader: Loader, keys: str, error: str) -> None:
+    (problem,) = loader.problems(f'{LB}endpoints = ["redis://192.0.2.1"]\n{keys}')
+    assert error in problem
+
+
+def test_role_applies_to_discovered_targets_or_is_reported(loader: Loader) -> None:
+    toml = 'endpoints = ["tcp://192.0.2.1:6379"]\nendpoints-from = "/a.json"\nrole = "primary"\n'
+    found = {"/a.json": (Target("192.0.2.2", 6379, "tcp"), Target("192.0.2.3", 80, "http"))}
+    configured = loader.load(f'{LB}{toml}password = "hunter2"').loadbalancers
+    (lb,) = with_discovered_endpoints(configured, found)
+    checks = [(one.monitor.role, bool(one.monitor.password)) for one in lb.endpoints]
+    assert checks == [(None, False), ("primary", True), (None, False)]
+    (warning,) = find_config_warnings(lb, (), ())
+    assert "no check verifies the role of 192.0.2.1 and 1 more" in warning.sentence
