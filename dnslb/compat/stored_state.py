@@ -9,8 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from msgspec import UNSET, UnsetType
+
 from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.merge_discovered_endpoints import Target
+from dnslb.model.operator_commands import CommandRecord
 from dnslb.model.provider_suffix_rules import ZoneHolder
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
@@ -123,6 +126,30 @@ def decode_decisions(stored: StoredDecisions) -> RecordDecisions:
         guard.window, guard.held, flaps, guard.episodes, guard.lost, guard.kept_out
     )
     return RecordDecisions(stored.owned, memory, *decode_places(stored.places))
+
+
+@dataclass(frozen=True, slots=True)
+class StoredSettlement:
+    """The form of `RemoveSettledEntries` and of `CommandRecord` in a Raft command.
+
+    Older releases ignore ``command``, and so read a `CommandRecord` as a removal of nothing.
+    """
+
+    held_ids: tuple[str, ...] = ()
+    names: tuple[str, ...] = ()
+    command: CommandRecord | UnsetType = UNSET
+
+
+@dataclass(frozen=True, slots=True)
+class StoredPrecedent:
+    """The form of `ConfigDigests` in a state file, together with `OperatorState.history`.
+
+    Older releases ignore an unknown field here, but reject one at the top level of the file.
+    """
+
+    digest: str = ""
+    prints: Mapping[str, bytes] = field(default_factory=dict)
+    commands: tuple[CommandRecord, ...] | UnsetType = UNSET
 
 
 _WAY = "visit://"

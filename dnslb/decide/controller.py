@@ -8,6 +8,7 @@ balancer is evaluated freezes that load balancer; any other exception ends the p
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection, Generator, Iterator
 from dataclasses import replace
 from itertools import islice
@@ -54,8 +55,9 @@ from dnslb.decide.rejection_expiry import lapsed_rejections
 from dnslb.decide.removed_addresses import with_removed_endpoints
 from dnslb.decide.startup_gate import StartupGate
 from dnslb.decide.state.check_detection import CheckDetector
+from dnslb.decide.state.command_order import accept_in_order
 from dnslb.decide.state.discovered import DiscoveredEndpoints
-from dnslb.decide.state.operator_commands import CommandContext, validate_command
+from dnslb.decide.state.operator_commands import CommandContext
 from dnslb.decide.state.ownership_after_migration import RelocatedOwnership
 from dnslb.decide.state.store_client import CommandResult, StoreClient
 from dnslb.decide.status_builder import FencedOutLease, StatusBuilder
@@ -153,6 +155,8 @@ class Controller:
         self._verifier_reported_zones: set[str] = set()
         self._last_deadline: float | None = None
         self._are_checks_outdated = False
+        # The commands that wait for the commit of another command.
+        self._queued_commands: deque[CommandReceived] = deque()
         # The most recently released names.
         self._released_names: tuple[str, ...] = ()
 
@@ -190,6 +194,8 @@ class Controller:
         self._detect_checks(evaluated, now)
         self._gate.refresh(self._agents, self._settings, now)
         is_behind = yield from self._plan(evaluated, now)
+        while self._queued_commands and not self._store.has_pending_command:
+            self._on_command(self._queued_commands.popleft(), now)
         # Change the monitor list in the next pass, so that this pass's writes do not wait for it.
         self._are_checks_outdated = self._balancers.are_removed_checks_outdated(evaluated)
         is_behind |= self._are_checks_outdated
@@ -343,9 +349,13 @@ class Controller:
         """Validate an operator's command, and then refuse, commit or execute it.
 
         A command that changes stored state takes effect, is logged and is acknowledged only once
-        the change is durable.
+        the change is durable. Stamped commands run one at a time, so that each is validated against
+        the result of the one before.
         """
         command = event.command
+        if command.stamp and command.kind != "sync" and self._store.has_pending_command:
+            self._queued_commands.append(event)
+            return
         try:
             if self._settings.dry_run:
                 raise CommandRefused("commands are disabled in a dry run")
@@ -358,13 +368,13 @@ class Controller:
                     "this instance is still taking over as leader, so the command was not run; "
                     "try again"
                 )
-            accepted = validate_command(command, self._command_context(), now)
+            accepted = accept_in_order(command, self._command_context(), self._lease.token, now)
         except CommandRefused as e:
             text = f"refused '{command.kind}' from {command.by}: {e}"
             self._log.log("refused", text, now)
             self._actions.append(RespondToCommand(event.ticket, False, str(e)))
             return
-        if accepted.changes or accepted.forget:
+        if accepted.changes or accepted.forget or accepted.record:
             flapped = (self._balancers.by_name[name] for name in self._balancers.flapped)
             commit = self._store.propose_command(event.ticket, command, accepted, flapped, now)
             self._actions.append(commit)
@@ -623,7 +633,7 @@ def _command_response(result: CommandResult) -> RespondToCommand:
     """Build the response to a command that succeeded, failed or has an unknown outcome."""
     ticket, _, accepted, error, uncertain = result
     if error is not None and uncertain:
-        return RespondToCommand(ticket, False, error)
+        return RespondToCommand(ticket, False, error, uncertain=True)
     if error is not None:
         return RespondToCommand(ticket, False, f"command failed, nothing was changed: {error}")
     return RespondToCommand(ticket, True, accepted.sentence, accepted.lbs, accepted.addresses)

@@ -351,6 +351,8 @@ class RespondToCommand:
     """The addresses that the command affects."""
     details: tuple[str, ...] = ()
     """Additional lines of explanation."""
+    uncertain: bool = False
+    """Whether the command may have been stored although it failed."""
 
 
 @dataclass(frozen=True, slots=True)

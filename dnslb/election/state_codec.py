@@ -17,6 +17,7 @@ import msgspec
 from dnslb.compat.address_override_encoding import decode_override, encode_override
 from dnslb.compat.stored_state import (
     StoredFlaps,
+    StoredPrecedent,
     decode_auto_checks,
     decode_flaps,
     decode_places,
@@ -131,7 +132,7 @@ class _StateDocument(msgspec.Struct, forbid_unknown_fields=True):
     held: list[tuple[str, str, HeldWithdrawals]]
     flaps: list[tuple[str, str, StoredFlaps]]
     episodes: int
-    precedent: ConfigDigests = msgspec.field(default_factory=ConfigDigests)
+    precedent: StoredPrecedent = msgspec.field(default_factory=StoredPrecedent)
     additions: _Additions | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -286,7 +287,11 @@ def _to_content(saved: SavedState) -> _StateDocument:
         held=[(*key, held) for key, held in guard.held.items()],
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
         episodes=guard.episodes,
-        precedent=checkpoint.precedent,
+        precedent=StoredPrecedent(
+            checkpoint.precedent.digest,
+            checkpoint.precedent.prints,
+            operator.history or msgspec.UNSET,
+        ),
         additions=msgspec.UNSET if additions == _Additions() else additions,
     )
 
@@ -321,12 +326,14 @@ def _from_content(content: _StateDocument, owned: Mapping[RRsetKey, OwnedRRset])
         approvals=content.approvals,
         dropped=content.dropped,
         deletions=content.deletions,
+        history=content.precedent.commands or (),
     )
     found = {p: there for p, there in additions.found.items() if not is_auto_check_source(p)}
     ways = {name: known for name, known in decode_auto_checks(additions.found).items() if known}
     places, holders = decode_places(additions.places)
     naming = {zone: holder for zone, holder in holders.items() if holder is not None}
-    checkpoint = Checkpoint(owned, guard, content.precedent, places, found, ways, naming)
+    precedent = ConfigDigests(content.precedent.digest, content.precedent.prints)
+    checkpoint = Checkpoint(owned, guard, precedent, places, found, ways, naming)
     return SavedState(
         state=StoredState(operator, checkpoint, tuple(additions.incidents)),
         epoch=content.epoch,

@@ -486,7 +486,13 @@ class EventWriter:
         self, state: StoredState, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
     ) -> StoredStateLine:
         before, after = self._state.checkpoint, state.checkpoint
+        history = self._state.operator.history
         self._state = state
+        # Write only the commands that are new; `EventReader` adds them to the history that it has.
+        commands = state.operator.history
+        if history and history[-1] in commands:
+            commands = commands[commands.index(history[-1]) + 1 :]
+        state = replace(state, operator=replace(state.operator, history=commands))
         known = before.owned
         owned = {k: one for k, one in after.owned.items() if known.get(k) is not one}
         gone = [] if known is after.owned else sorted(known.keys() - after.owned.keys())
@@ -606,7 +612,10 @@ class EventReader:
         owned.update(news.owned)
         precedent = news.precedent if line.in_force else before.precedent
         checkpoint = replace(news, owned=owned, precedent=precedent)
-        self.state = replace(state, checkpoint=checkpoint)
+        operator = replace(state.operator, history=self.state.operator.history)
+        for record in state.operator.history:
+            operator = record.apply(operator)
+        self.state = replace(state, operator=operator, checkpoint=checkpoint)
 
 
 def _changed_vote_indexes(before: Report, after: Report) -> Iterator[int]:

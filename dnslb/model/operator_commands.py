@@ -9,13 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Literal, get_args
+from typing import Literal, NamedTuple, get_args
 
+from dnslb.model.command_stamp import Stamp
 from dnslb.model.names import name_spellings
 from dnslb.model.site_names import site_in
 
 OverrideKind = Literal["drain", "force-up", "force-down"]
 ANY_SCOPE = ""
+HISTORY_MAX = 256
+"""The number of recent commands that are stored, to order late commands and recognize retries."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +135,32 @@ class OperatorState:
     """The rejected held changes, by id."""
     deletions: Mapping[str, Approval] = field(default_factory=dict)
     """The released names whose RRsets are to be deleted, each with who requested it."""
+    history: tuple[CommandRecord, ...] = ()
+    """The most recent commands, with consecutive revisions."""
+
+    @property
+    def revision(self) -> int:
+        """The number of commands that have been stored."""
+        return self.history[-1].revision if self.history else 0
+
+
+class CommandRecord(NamedTuple):
+    """An accepted command, and the state change that adds it to `OperatorState.history`."""
+
+    revision: int
+    stamp: Stamp
+    id: str
+    kind: str
+    subjects: tuple[str, ...]
+    lb: str | None
+    by: str
+    held_ids: tuple[str, ...] = ()
+    """The held changes that the subjects of an approval or rejection selected."""
+
+    def apply(self, state: OperatorState) -> OperatorState:
+        # Older releases do not store the history, so an upgraded member's may have a gap.
+        kept = state.history[1 - HISTORY_MAX :] if self.revision == state.revision + 1 else ()
+        return replace(state, history=(*kept, self))
 
 
 def _with_overrides(state: OperatorState, new: dict[tuple[str, str], Override]) -> OperatorState:
@@ -238,6 +267,7 @@ OperatorChange = (
     | RejectHeldChanges
     | RemoveSettledEntries
     | RequestDeletion
+    | CommandRecord
 )
 
 
@@ -283,6 +313,14 @@ class Command:
     """For release: whether to delete the name's records."""
     wait: bool = False
     """For drain, force and clear: whether to wait until clients see the change in DNS."""
+    for_s: float | None = None
+    """The duration, if one was given. The leader then computes ``expires_wall`` on its own clock;
+    leaders of older releases use the value that they receive.
+    """
+    id: str = ""
+    """Identifies the command across retries, so that it is applied only once; "" if it has none."""
+    stamp: Stamp | None = None
+    """When the command was issued; None until a leader has stamped it."""
 
 
 @dataclass(frozen=True, slots=True)

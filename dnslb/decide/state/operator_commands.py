@@ -30,6 +30,7 @@ from dnslb.model.operator_commands import (
     ClearOverrides,
     ClearPauses,
     Command,
+    CommandRecord,
     Cordon,
     OperatorState,
     Override,
@@ -104,6 +105,10 @@ class AcceptedCommand:
 
     A DNS name stands for the zone that contains it.
     """
+    held_ids: tuple[str, ...] = ()
+    """The held changes that the command approves or rejects."""
+    record: CommandRecord | None = None
+    """The entry for the command history, which is committed with ``changes``."""
 
 
 def validate_command(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
@@ -338,6 +343,26 @@ def _affected_names_and_addresses(found: list[Target]) -> tuple[tuple[str, ...],
     return lbs, tuple(dict.fromkeys(e.address for _, e in found))
 
 
+def affected_by(command: Command, live: CommandContext) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the configured load balancers and addresses that an endpoint command names."""
+    if command.kind in ("drain", "force-up", "force-down", "clear"):
+        with contextlib.suppress(CommandRefused):
+            return _affected_names_and_addresses(_resolve_endpoints(command, live))
+    return (), ()
+
+
+def selects_override(
+    selector: str, lb: str | None, key: tuple[str, str], live: CommandContext
+) -> bool:
+    """Return whether a command's endpoint or site and its ``--lb`` select the override ``key``."""
+    (name, subject), called = key, normalize_selector(selector)
+    if lb is not None and not live.resolve_names(to_qualified_name(lb), [name]):
+        return False
+    if site_in(called) is not None or site_in(subject) is not None:
+        return called == subject
+    return any(one.matches_selector(called) for one in _endpoints_of(live, name, subject))
+
+
 def _check_drains(found: list[Target], insist: bool, live: CommandContext) -> None:
     """Refuse a drain that would leave any of its load balancers with too few healthy endpoints.
 
@@ -399,9 +424,7 @@ def _clear(command: Command, live: CommandContext) -> AcceptedCommand:
     for name, id_ in sorted(_override_keys(command.lb, live)):
         if site_in(id_) is not None:
             continue
-        endpoints = _configured_endpoints(live, name, id_) or [
-            Endpoint.from_id(encode_subject(id_))
-        ]
+        endpoints = _endpoints_of(live, name, id_)
         if any(endpoint.matches_selector(called) for endpoint in endpoints):
             found.append((name, id_, endpoints[0]))
     if not found:
@@ -471,11 +494,15 @@ def _clear_site(site: str, command: Command, live: CommandContext) -> AcceptedCo
     return AcceptedCommand((ClearOverrides(keys),), sentence, *_affected_names_and_addresses(found))
 
 
-def _configured_endpoints(live: CommandContext, lb: str, id_: str) -> list[Endpoint]:
-    """Return the configured endpoints that match ``id_``, an endpoint id or a bare address id."""
+def _endpoints_of(live: CommandContext, lb: str, id_: str) -> list[Endpoint]:
+    """Return the endpoints that an override's endpoint id or address stands for.
+
+    If none is configured any more, one is reconstructed from ``id_``.
+    """
     balancer = live.balancers.get(lb)
     endpoints = balancer.lb.endpoints if balancer is not None else ()
-    return [one for one in endpoints if id_ in (one.id, one.address)]
+    found = [one for one in endpoints if id_ in (one.id, one.address)]
+    return found or [Endpoint.from_id(encode_subject(id_))]
 
 
 def _pause_scope(command: Command, live: CommandContext) -> str:
@@ -648,6 +675,7 @@ def _approve(command: Command, live: CommandContext, now: Now) -> AcceptedComman
         f"approved {explanations.join_limited(names)}",
         tuple(dict.fromkeys(h.lb for h in found)),
         tuple(dict.fromkeys(a for h in found for a in sorted(h.addresses))),
+        held_ids=tuple(h.id for h in found),
     )
 
 
@@ -664,7 +692,8 @@ def _drop(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
     found = _resolve_held_changes(command, live)
     drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in found)
     names = explanations.join_limited([_describe_held_change(h) for h in found])
-    return AcceptedCommand((RejectHeldChanges(drops),), f"rejected {names}; DNS is unchanged")
+    sentence, ids = f"rejected {names}; DNS is unchanged", tuple(h.id for h in found)
+    return AcceptedCommand((RejectHeldChanges(drops),), sentence, held_ids=ids)
 
 
 def _release(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:

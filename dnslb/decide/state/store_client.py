@@ -575,6 +575,11 @@ class StoreClient:
         )
         return max(ttls, default=(None, False))
 
+    @property
+    def has_pending_command(self) -> bool:
+        """Whether the commit of an operator's command is in flight."""
+        return bool(self._commands)
+
     def propose_command(
         self,
         ticket: int,
@@ -587,7 +592,7 @@ class StoreClient:
 
         ``flapped`` has the balancers that may have flap history to store.
         """
-        changes = accepted.changes
+        changes = (*accepted.changes, accepted.record) if accepted.record else accepted.changes
         if self._inherited and self._pending_cleanup is None and not self._commands:
             # Store the inherited overrides first. Otherwise an override that this command clears
             # would be inherited again.

@@ -22,6 +22,7 @@ from dnslb.compat.address_override_encoding import (
 )
 from dnslb.compat.stored_state import (
     StoredDecisions,
+    StoredSettlement,
     decode_auto_checks,
     decode_decisions,
     encode_auto_checks,
@@ -40,6 +41,7 @@ from dnslb.model.operator_commands import (
     Approve,
     ClearOverrides,
     ClearPauses,
+    CommandRecord,
     RejectHeldChanges,
     RemoveSettledEntries,
     RequestDeletion,
@@ -102,7 +104,7 @@ class CommandPart(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 ReplicatedChange = StateChange | RecordMarkers | DecisionStep | CommandPart
 
-_Encoded = ReplicatedChange | StoredDecisions
+_Encoded = ReplicatedChange | StoredDecisions | StoredSettlement
 _KINDS: dict[str, type[_Encoded]] = {
     "approve": Approve,
     "clear-overrides": ClearOverrides,
@@ -118,7 +120,7 @@ _KINDS: dict[str, type[_Encoded]] = {
     "part": CommandPart,
     "pause": SetPause,
     "put-in-force": ActivateConfig,
-    "settle": RemoveSettledEntries,
+    "settle": StoredSettlement,
 }
 DELTA_SINCE = 4
 """The first Raft command version that records decisions as diffs and splits large commands.
@@ -174,6 +176,10 @@ def _encode_change(change: ReplicatedChange) -> _Encoded:
             return RecordDiscovered(encode_auto_checks(change.ways))
         case RecordDecisions():
             return encode_decisions(change)
+        case RemoveSettledEntries():
+            return StoredSettlement(change.held_ids, change.names)
+        case CommandRecord():
+            return StoredSettlement(command=change)
         case SetOverrides():
             return SetOverrides(tuple(map(encode_override, change.overrides)))
         case ClearOverrides():
@@ -198,6 +204,8 @@ def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
             return (*([RecordDiscovered(found)] if found else []), RecordAutoChecks(ways))
         case StoredDecisions():
             return (decode_decisions(change),)
+        case StoredSettlement():
+            return (change.command or RemoveSettledEntries(change.held_ids, change.names),)
         case SetOverrides():
             return (SetOverrides(tuple(map(decode_override, change.overrides))),)
         case ClearOverrides():
@@ -531,6 +539,10 @@ class RaftStateStore:
     ) -> ProposalResult:
         if not self._node.member.ready:
             raise StoreError("This member is not the leader, so nothing was changed.")
+        due = self._machine.state.operator.revision + 1
+        if any(isinstance(one, CommandRecord) and one.revision != due for one in changes):
+            # The command was validated in an earlier term, and another leader has run since.
+            raise StoreError("The leader changed in the meantime, so nothing was changed.")
         by, spoken = self._nonce, max(self._machine.language, KNOWN_TO_ALL)
         parts: tuple[bytes, ...] = (to_bytes(changes, by=by, wall=wall),)
         version = version_needed(changes)

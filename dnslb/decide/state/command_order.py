@@ -1,0 +1,160 @@
+"""Keeps an operator command from undoing one that was issued after it (`safety.md` 5.9).
+
+A command can reach the controller late: it waited for a health check, a stalled member or a new
+leader. The stored state therefore lists the recent commands with their stamps, including those
+that found nothing to change. An arriving command is compared with that list:
+
+- If it is in the list, it is a retry, and is not applied again.
+- If it would reverse what a later command asked for, it is refused as superseded.
+- If a later command asked for the same, that one's reason and expiry stay.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import NamedTuple
+
+from dnslb.decide.state.operator_commands import (
+    AcceptedCommand,
+    CommandContext,
+    affected_by,
+    selects_override,
+    validate_command,
+)
+from dnslb.errors import CommandRefused
+from dnslb.model.command_stamp import Stamp, lease_id
+from dnslb.model.current_time import Now
+from dnslb.model.lease import FencingToken
+from dnslb.model.names import plain_name, to_qualified_name
+from dnslb.model.operator_commands import (
+    ANY_SCOPE,
+    ClearOverrides,
+    ClearPauses,
+    Command,
+    CommandRecord,
+    OperatorState,
+    RemoveSettledEntries,
+    RequestDeletion,
+    SetOverrides,
+    SetPause,
+)
+
+_OVERRIDE_KINDS = ("drain", "force-up", "force-down", "clear")
+
+
+class _Effect(NamedTuple):
+    """One entry of the operator state that a command sets or removes."""
+
+    subject: str
+    """An endpoint or site, a pause's scope, a held change's id, or a released name."""
+    is_change: bool
+    """False if the entry is already as the command wants it, apart from reason and expiry."""
+    lb: str = ""
+
+
+def accept_in_order(
+    command: Command, live: CommandContext, token: FencingToken, now: Now
+) -> AcceptedCommand:
+    """Validate a command against the state and the commands that were issued after it.
+
+    ``token`` is that of the current lease. No other command may be waiting for its commit. Raises
+    `CommandRefused`.
+    """
+    stamp, operator = command.stamp, live.operator
+    if stamp is None or command.kind == "sync":
+        return validate_command(command, live, now)
+    identity = (command.id, command.kind, command.subjects, command.lb)
+    if command.id and any((r.id, r.kind, r.subjects, r.lb) == identity for r in operator.history):
+        sentence = f"{_words(command)} was applied"
+        return AcceptedCommand((), sentence, *affected_by(command, live))
+    accepted = validate_command(command, live, now)
+    effects = [*_effects(command, accepted, operator)]
+    settled = _settled_later(command, stamp, effects, live, lease_id(token))
+    if settled and len(settled) == len(effects):
+        sentence = f"{_words(command)} is already in effect; its reason and expiry are unchanged"
+        return replace(accepted, changes=(), sentence=sentence)
+    if settled and command.kind in _OVERRIDE_KINDS:
+        kept = SetOverrides(tuple(operator.overrides[one.lb, one.subject] for one in settled))
+        accepted = replace(accepted, changes=(*accepted.changes, kept))
+    record = CommandRecord(operator.revision + 1, stamp, *identity, command.by, accepted.held_ids)
+    return replace(accepted, record=record)
+
+
+def _settled_later(
+    command: Command, stamp: Stamp, effects: list[_Effect], live: CommandContext, lease: str
+) -> list[_Effect]:
+    """Return the effects that a later command has already brought about.
+
+    Raises `CommandRefused` if a later command asked for something else, or may have done so.
+    """
+    history = live.operator.history
+    if history and stamp.revision < history[0].revision - 1:
+        if any(effect.is_change for effect in effects):
+            raise CommandRefused(
+                f"{_words(command)} may be superseded: {live.operator.revision - stamp.revision} "
+                "commands have run since it was issued. Check dnslbctl overrides, and run it "
+                "again if it is still needed"
+            )
+        return effects
+    later = [one for one in reversed(history) if _is_later(one, stamp, lease)]
+    settled = []
+    for effect in effects:
+        rival = next((one for one in later if _covers(one, command, effect, live)), None)
+        if rival is None:
+            continue
+        if effect.is_change:
+            raise CommandRefused(
+                f"{_words(command)} is superseded by a later command ({_words(rival)}, by "
+                f"{rival.by}), so nothing was changed; run it again if it is still needed"
+            )
+        settled.append(effect)
+    return settled
+
+
+def _is_later(record: CommandRecord, stamp: Stamp, lease: str) -> bool:
+    """Return whether a stored command may have been issued after the one that has ``stamp``."""
+    if record.stamp.lease == stamp.lease:
+        return record.stamp.issued_us > stamp.issued_us
+    # A stamp of the current lease is newer than those of all others.
+    return stamp.lease != lease and record.revision > stamp.revision
+
+
+def _effects(
+    command: Command, accepted: AcceptedCommand, state: OperatorState
+) -> Iterator[_Effect]:
+    decided = state.approvals if command.kind == "approve" else state.dropped
+    yield from (_Effect(one, one not in decided) for one in accepted.held_ids)
+    for change in accepted.changes:
+        match change:
+            case SetOverrides(overrides):
+                for new in overrides:
+                    old = state.overrides.get(new.key)
+                    yield _Effect(new.endpoint, old is None or old.kind != new.kind, new.lb)
+            case ClearOverrides(keys):
+                yield from (_Effect(subject, True, lb) for lb, subject in keys)
+            case SetPause(pause):
+                yield _Effect(pause.scope, pause.scope not in state.pauses)
+            case ClearPauses(subjects) | RemoveSettledEntries(names=subjects):
+                yield from (_Effect(subject, True) for subject in subjects)
+            case RequestDeletion(name):
+                yield _Effect(name, name not in state.deletions)
+
+
+def _covers(later: CommandRecord, command: Command, effect: _Effect, live: CommandContext) -> bool:
+    """Return whether ``later`` decided the entry that ``command`` would set or remove."""
+    if command.kind in ("approve", "drop"):
+        return effect.subject in later.held_ids
+    if command.kind in _OVERRIDE_KINDS:
+        return later.kind in _OVERRIDE_KINDS and selects_override(
+            later.subjects[0], later.lb, (effect.lb, effect.subject), live
+        )
+    if later.kind not in (("release",) if command.kind == "release" else ("pause", "resume")):
+        return False
+    if not later.subjects:
+        return later.kind == "resume" or effect.subject == ANY_SCOPE
+    return to_qualified_name(later.subjects[0]) in (effect.subject, plain_name(effect.subject))
+
+
+def _words(command: Command | CommandRecord) -> str:
+    return " ".join((command.kind, *command.subjects))

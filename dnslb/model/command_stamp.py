@@ -1,0 +1,52 @@
+"""The stamp that tells when an operator command was issued (`safety.md` 5.9).
+
+Only the lease holder makes stamps, so the clocks of clients and followers are never compared. They
+contribute the command's age, which is a duration.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from dnslb.errors import InvalidValue
+from dnslb.model.lease import FencingToken
+
+_TEXT = re.compile(r"([0-9]{1,18})_([0-9A-Za-z.-]{1,100})_(-?[0-9]{1,18})")
+
+
+class Stamp(NamedTuple):
+    """When a command was issued. It may be later than the true time, but never earlier."""
+
+    revision: int
+    """The number of commands that had been stored when the stamp was made."""
+    lease: str
+    """Identifies the lease under which the stamp was made; see `lease_id`."""
+    issued_us: int
+    """The time on the lease holder's boot clock. Comparable only under the same ``lease``."""
+
+    @classmethod
+    def make(cls, revision: int, token: FencingToken, issued_boot: float) -> Stamp:
+        return cls(revision, lease_id(token), round(issued_boot * 1e6))
+
+    @classmethod
+    def from_text(cls, text: str) -> Stamp:
+        """Parse the result of `to_text`. Raises `InvalidValue`."""
+        if (found := _TEXT.fullmatch(text)) is None:
+            raise InvalidValue(f"invalid stamp {text[:40]!r}")
+        return cls(int(found[1]), found[2], int(found[3]))
+
+    def to_text(self) -> str:
+        return "_".join(map(str, self))
+
+
+def lease_id(token: FencingToken) -> str:
+    """Return a text that differs for each process and each term in which it leads."""
+    return f"{token.term}-{token.nonce}"
+
+
+def earliest(first: Stamp | None, second: Stamp | None) -> Stamp | None:
+    """Combine two stamps of one command, of which ``first`` was made first."""
+    if first is None or second is None or first.lease != second.lease:
+        return first or second
+    return first._replace(issued_us=min(first.issued_us, second.issued_us))
