@@ -376,6 +376,22 @@ def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(status: int, k
     assert ("would then return status 503" in describe_application_check(found)) == (status == 503)
 
 
+@pytest.mark.parametrize(
+    ("health", "keys", "unchecked"),
+    [("/api/health", Keys("/api/health", "/"), "/api"), ("", Keys("", "/api/dnslb-check"), "/")],
+)
+def test_pages_and_api_of_separate_upstreams_are_both_checked(
+    health: str, keys: Keys, unchecked: str
+) -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        status = 404 if path not in ("/", health) else 405 if method == "OPTIONS" else 200
+        return ClientResponse(status, {"server": "nginx"}, path.encode())
+
+    found = trio.run(find_application_check, send, [A], "", "", {"/": "pages", "/api": "api"})
+    assert (keys_of(found), found.unchecked) == (keys, ())
+    assert found.as_single_request().unchecked == (unchecked,)
+
+
 def test_search_ends_in_time_when_every_response_is_slow() -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse:
         await trio.sleep(4.9)

@@ -70,7 +70,8 @@ HEALTH_PATHS = (
 )
 PREFIXED_HEALTH_PATHS = ("health", "healthz", "api/health", "actuator/health", "-/ready", "ping")
 UNKNOWN_PAGE = "dnslb-check"
-OPTIONS_PATHS = ("/", f"/{UNKNOWN_PAGE}", f"/api/{UNKNOWN_PAGE}")
+_API = "/api/"
+OPTIONS_PATHS = ("/", f"/{UNKNOWN_PAGE}", _API + UNKNOWN_PAGE)
 CONVENTIONAL_PREFIXES = (
     "/api/",
     "/api/v1/",
@@ -157,6 +158,8 @@ class ApplicationCheck:
     front_status: int = 0
     """The status of the front page; 0 if there was no response."""
     front: ClientResponse | None = field(default=None, compare=False)
+    is_options_only: bool = False
+    """Whether the check sends no GET request, not even for the front page."""
     has_login: bool = False
     """Whether the front page, or the given path, asks for a login."""
     routes: Mapping[str, str] = field(default_factory=dict)
@@ -186,8 +189,10 @@ class ApplicationCheck:
     @property
     def unchecked(self) -> tuple[str, ...]:
         """The forwarded paths whose upstream may receive no check."""
-        page = self.health.path if self.health else self.given_path or "/"
-        return unchecked_paths(self.routes, [page, *(one.path for one in self.requests)])
+        paths = [one.path for one in self.requests]
+        if self.health is None and not self.is_options_only:
+            paths.append(self.given_path or "/")
+        return unchecked_paths(self.routes, paths)
 
     def as_single_request(self) -> ApplicationCheck:
         """Return the result for an endpoint URL, which cannot send both GET and OPTIONS."""
@@ -199,7 +204,7 @@ class ApplicationCheck:
         if page is None and self.front is not None and self.options.path == "/":
             page = Evidence("GET", "/", self.front)
         if page is None or _may_be_stored(page.response, is_given=bool(self.given_path)):
-            return replace(self, health=None)
+            return replace(self, health=None, is_options_only=True)
         # GET detects more, since OPTIONS may skip the application's handler.
         return replace(self, health=page, options=None)
 
@@ -323,8 +328,7 @@ class _Search:
             return self.result(health, None)
         if health is None and is_bare and front and front.status == 401 and not self._proxied:
             return self.result(self._doubtful_health, None)  # The login covers the whole site.
-        paths = (health.path, *OPTIONS_PATHS) if health else OPTIONS_PATHS
-        options = await self._find_options_path(server, paths, health)
+        options = await self._find_options_path(server, self._options_paths(health), health)
         if health is None and options is None and not self._given_path:
             health, options = await self._search_prefixes(server, pages)
         if options is not None and self.limits_rate:
@@ -369,6 +373,21 @@ class _Search:
             return is_web_server(page)
         options = await self._probe(server, "OPTIONS", path)
         return options is not None and options.status == 405 and is_web_server(options)
+
+    def _options_paths(self, health: Evidence | None) -> Sequence[str]:
+        """Return the paths at which to try OPTIONS, the best first.
+
+        The pages and the API of a site are often two processes. Unless a cache evidently needs
+        bypassing, OPTIONS therefore goes to the one that GET does not reach.
+        """
+        paths = (health.path, *OPTIONS_PATHS) if health else OPTIONS_PATHS
+        page = health.response if health else self._front
+        if self._given_path or self._is_static or page is None or is_cacheable(page):
+            return paths
+        if health is not None and health.path.startswith(_API):
+            return "/", *paths
+        others = unchecked_paths(self._routes, [health.path if health else "/"])
+        return (_API + UNKNOWN_PAGE, *paths) if {_API, _API[:-1]} & set(others) else paths
 
     def _is_rejection(self, server: str, response: ClientResponse) -> bool:
         """Return whether ``response`` is an application's rejection of the kind of request.
@@ -444,6 +463,10 @@ class _Search:
         # PHP scripts ignore the method too.
         if path.partition("?")[0].endswith(".php") or has_application_headers(page):
             return False
+        if page.status == 404 and any(
+            self._routes[p] and path.startswith(p) for p in self._proxied
+        ):
+            return False  # The web server's configuration names an upstream for this path.
         return is_same(page, await self._probe(server, "OPTIONS", path))
 
     async def _find_options_path(
