@@ -70,7 +70,7 @@ class Stage:
     def local(self, *, ownership: bool = True, **hooks: Callable[[], object]) -> ServiceProvider:
         """A provider whose class runs in this process. ``hooks``: see `LocalJob`."""
         return ServiceProvider(
-            LocalService(ProviderClass(NAME, self.settings, "zone"), hooks),
+            LocalService(ProviderClass(NAME, self.settings, "zone", ownership), hooks),
             TOKEN.owner_id,
             Capabilities(),
             ownership=ownership,

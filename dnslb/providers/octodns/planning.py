@@ -30,13 +30,20 @@ class ZonePlanner:
     """Builds octoDNS plans for ``zone``, whose current records are in ``populated``."""
 
     def __init__(
-        self, adapter: Adapter, zone: str, populated: Any, settings: Mapping[str, Any]
+        self,
+        adapter: Adapter,
+        zone: str,
+        populated: Any,
+        settings: Mapping[str, Any],
+        *,
+        ownership: bool,
     ) -> None:
         self._adapter = adapter
         self._instance = adapter.instance
         self._zone = zone
         self._populated = populated
         self._settings = settings
+        self._ownership = ownership
 
     @property
     def blocker(self) -> Blocker | None:
@@ -47,6 +54,11 @@ class ZonePlanner:
             return Blocker(
                 "apply_disabled is set, so the octoDNS provider writes nothing",
                 "remove apply_disabled from [octodns]",
+            )
+        if self._ownership and "TXT" not in self._instance.SUPPORTS:
+            return Blocker(
+                "the octoDNS provider cannot store the ownership marker, which is a TXT record",
+                "set dnslb-ownership = false in [octodns]",
             )
         return None
 

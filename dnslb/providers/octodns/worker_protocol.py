@@ -33,6 +33,8 @@ class ProviderClass:
     settings: Mapping[str, Any] = field(repr=False)
     accepted: WriteBehaviour = "rrset"
     """The riskiest write behaviour that the operator has accepted."""
+    ownership: bool = True
+    """Whether the class has to store ownership markers."""
 
 
 Attributes = Mapping[str, Any]
