@@ -24,6 +24,7 @@ EXPECTED_SOURCE = (
     'or Kubernetes objects, such as "k8s://nodes?check=tcp:80"'
 )
 _URL = re.compile(r"(\w+://)([^/:@\[\]]+)([:/].*)", re.DOTALL)
+_PING_URL = re.compile(r"(ping://)([^/:@\[\]]+)()")
 _NUMBER = re.compile(r"[0-9]+|0x[0-9a-f]*|.", re.IGNORECASE)
 
 
@@ -36,7 +37,7 @@ def split_host_name(url: str) -> tuple[str, str]:
     # An @ in the URL means that what looks like the host may be a user name, so do not treat it as
     # a host name. Exec checks are exempt, because their arguments may contain @.
     is_login = "@" in url and not url.startswith(f"{EXEC}:")
-    match = None if is_login else _URL.fullmatch(url)
+    match = None if is_login else _URL.fullmatch(url) or _PING_URL.fullmatch(url)
     if match is None or _NUMBER.fullmatch(match[2].removesuffix(".").rpartition(".")[2]):
         return "", url
     return _to_host(match[2]), f"{match[1]}{ANY_ADDRESS}{match[3]}"

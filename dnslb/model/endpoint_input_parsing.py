@@ -69,7 +69,7 @@ def read_url(text: str) -> str:
     if protocol == "dns":  # a query name is case-insensitive, and its final dot is optional
         path = (found[4] or "").lower().removesuffix(".").removesuffix("/")
         return f"dns://{found[2]}{port or ':53'}{path}"
-    if protocol == EXEC:
+    if protocol in (EXEC, "ping"):
         port = port or ""
     elif port is None:
         if protocol not in HTTP_PORTS:

@@ -16,7 +16,7 @@ from dnslb.model.fingerprint import digest_of, record
 from dnslb.model.http_options import ClientCertificate, HttpOptions, SourcedValue
 from dnslb.model.service_protocols import ROLES, SERVICES, Role, Service
 
-Protocol = Literal["tcp", "http", "https", "dns", "tls", "exec", "none"]
+Protocol = Literal["tcp", "http", "https", "dns", "tls", "ping", "exec", "none"]
 
 ProxyVersion = Literal["", "v1", "v2"]
 """A version of the PROXY protocol, or "" for none."""
@@ -33,7 +33,7 @@ END_OF_INPUT = "\x04"
 """The value of `Monitor.send` (Ctrl-D) that makes a ``tcp`` check send FIN instead of text."""
 DEFAULT_PATH = "/healthz"
 _URL = re.compile(
-    r"(?P<protocol>[a-z]+)://(?P<host>\[[^\]]*\]|[^/:\[\]]+):(?P<port>\d+)(?P<path>/.*)?"
+    r"(?P<protocol>[a-z]+)://(?P<host>\[[^\]]*\]|[^/:\[\]]+)(:(?P<port>\d+))?(?P<path>/.*)?"
 )
 _MAYBE_LOGIN = (
     "invalid endpoint (not shown, because it contains an @ and may include a password): "
@@ -76,7 +76,7 @@ class Monitor:
     host: str
     """An address or, in the check of a CNAME target, a host name with its final dot."""
     port: int
-    """The TCP port; may be 0 (none) for ``exec``."""
+    """The TCP port; 0 (none) for ``ping``, and optionally for ``exec``."""
     path: str = ""
     """The request path for HTTP checks, ``/NAME`` for ``dns``, the command line for ``exec``."""
     interval_s: float = 1.0
@@ -132,8 +132,7 @@ class Monitor:
             raise InvalidValue(f"{self.host!r} is not in canonical form")
         if self.protocol == EXEC:
             arguments_of(self.path, self.host, self.port)
-        if not (0 if self.protocol == EXEC else 1) <= self.port <= 65535:
-            raise InvalidValue(f"invalid port {self.port}: must be between 1 and 65535")
+        self._validate_port()
         if self.path and self.protocol not in (*HTTP_PROTOCOLS, EXEC, "dns"):
             raise InvalidValue(f"{self.protocol} checks do not support a path")
         if (
@@ -179,6 +178,13 @@ class Monitor:
                 "255"
             )
         self._validate_exchange()
+
+    def _validate_port(self) -> None:
+        if self.protocol == "ping":
+            if self.port:
+                raise InvalidValue(f"ping checks have no port; remove :{self.port}")
+        elif not (0 if self.protocol == EXEC else 1) <= self.port <= 65535:
+            raise InvalidValue(f"invalid port {self.port}: must be between 1 and 65535")
 
     def _validate_exchange(self) -> None:
         if self.protocol == "dns" and self.path and not _QUERY_PATH.fullmatch(self.path):
@@ -277,7 +283,11 @@ class Monitor:
         protocol, separator, _ = url.partition("://")
         if separator and protocol.isalpha() and protocol.lower() not in (*PROTOCOLS, *SERVICES):
             raise _unknown_protocol(url, protocol)
-        if match is None:
+        if match is None and protocol == "ping":
+            raise InvalidValue(
+                f"invalid endpoint {url!r}: expected ping://192.0.2.1 or ping://[2001:db8::1]"
+            )
+        if match is None or (match["port"] is None and protocol != "ping"):
             raise InvalidValue(
                 f"invalid endpoint {url!r}: expected protocol://address:port, such as "
                 "tcp://192.0.2.1:443 or http://[2001:db8::1]:80/ready"
@@ -291,7 +301,7 @@ class Monitor:
             # Use the constant, so that all monitors share one string object.
             protocol=PROTOCOLS[PROTOCOLS.index(protocol)],
             host=read_host(host),
-            port=int(match["port"][:6]),
+            port=int((match["port"] or "0")[:6]),
             path=match["path"] or "",
             **options,  # type: ignore[arg-type]
         )

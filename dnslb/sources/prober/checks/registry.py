@@ -27,6 +27,7 @@ from dnslb.sources.prober.checks import (
     ldap,
     mqtt,
     mysql,
+    ping,
     postgres,
     redis,
     service_base,
@@ -143,6 +144,8 @@ def _check_type(protocol: Protocol) -> CheckType:
             )
         case "dns":
             return _task(lambda monitor, _: dns.check(monitor))
+        case "ping":
+            return _task(lambda monitor, _: ping.check(monitor))
         case "tls":
             return CheckType(
                 run=lambda monitor, c: tls.check(monitor, c.trust, c.keeper, c.progress),

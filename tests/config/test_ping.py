@@ -1,0 +1,54 @@
+"""The configuration of ping checks, and the warning about ping as an exec check."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.model.endpoint_input_parsing import normalize_selector
+from tests.config.loading import Loader
+
+
+def lb(endpoint: str, more: str = "") -> str:
+    return f'[lb."nas.example.org"]\nendpoints = ["{endpoint}"]\n{more}'
+
+
+@pytest.mark.parametrize("url", ["ping://192.0.2.1", "ping://[2001:db8::1]"])
+def test_ping_endpoint_is_shown_and_selected_without_a_port(loader: Loader, url: str) -> None:
+    (endpoint,) = loader.load(lb(url)).loadbalancers[0].endpoints
+    assert endpoint.monitor.url == url
+    assert endpoint.matches_selector(normalize_selector(url))
+    assert not endpoint.monitor.is_go_compatible
+
+
+def test_ping_endpoint_may_be_a_host_name(loader: Loader) -> None:
+    (source,) = loader.load(lb("ping://nas1.example.org")).loadbalancers[0].sources
+    assert (source.place, source.patterns[0].monitor.protocol) == ("nas1.example.org", "ping")
+
+
+@pytest.mark.parametrize(
+    ("url", "message"),
+    [
+        ("ping://192.0.2.1:7", "ping checks have no port; remove :7"),
+        ("ping://192.0.2.1/x", "ping checks do not support a path"),
+        ("ping://2001:db8::1", "expected ping://192.0.2.1 or ping://[2001:db8::1]"),
+    ],
+)
+def test_invalid_ping_endpoint_is_one_error(loader: Loader, url: str, message: str) -> None:
+    (problem,) = loader.problems(lb(url))
+    assert message in problem
+
+
+@pytest.mark.parametrize(
+    ("command", "more", "is_warned"),
+    [
+        ("/bin/ping -c 1 {host}", "", True),
+        ("/usr/bin/fping {host}", "dead-codes = [3]", True),
+        ("/bin/ping -c 1 {host}", "dead-codes = [1]", False),
+        ("/usr/bin/redis-cli -h {host} ping", "", False),
+    ],
+)
+def test_exec_check_that_misreads_ping_is_a_warning(
+    loader: Loader, command: str, more: str, is_warned: bool
+) -> None:
+    warnings = loader.warnings(lb(f"exec://192.0.2.1{command}", more))
+    assert any("ping://" in one and "dead-codes" in one for one in warnings) == is_warned
