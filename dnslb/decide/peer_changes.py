@@ -1,6 +1,7 @@
 """Derives the DNS changes that another instance made by comparing stored checkpoints.
 
-The leader stores each intended write before sending it, and all instances receive that state.
+The leader stores each write as an intent before sending it, and as a fact once the provider has
+accepted it. Only the latter is a change: the provider may refuse the write.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from dnslb.model.stored_state import Checkpoint, OwnedRRset
 
 
 def changed_rrsets(before: Checkpoint, after: Checkpoint) -> dict[RRsetKey, OwnedRRset | None]:
-    """Return the owned RRsets whose values differ, with None for those no longer owned."""
+    """Return the owned RRsets whose newest values differ, with None for those no longer owned."""
     old, new = before.owned, after.owned
     changed = {key: one for key, one in new.items() if old.get(key) is not one}
     found: dict[RRsetKey, OwnedRRset | None] = {
@@ -32,18 +33,21 @@ def changes_between(
 
     ``wall`` is when this instance learned of them, and ``why`` is the reason to show.
     """
-    for key, owned in changed_rrsets(before, after).items():
-        known = before.owned.get(key)
-        if owned is None or (known is None and owned.intended is None):
-            continue  # Adopting or releasing an RRset changes nothing in DNS.
-        old = owned.values if owned.intended is not None or known is None else known.newest
-        yield _change(key, owned, old, wall, why)
+    old, new = before.owned, after.owned
+    for key, owned in new.items():
+        # A key that is new was adopted, or its first write is not confirmed yet.
+        if (known := old.get(key, owned)) is not owned and known.values != owned.values:
+            yield _change(key, owned, known.values, wall, why)
+    for key in sorted(old.keys() - new.keys()):
+        # Without the intent to delete it, the RRset was released and is still in DNS.
+        if (known := old[key]).intended == () and known.values:
+            yield _change(key, replace(known, values=()), known.values, wall, why)
 
 
 def _change(
     key: RRsetKey, owned: OwnedRRset, old: tuple[str, ...], wall: float, why: str
 ) -> ChangeView:
-    new = owned.newest
+    new = owned.values
     added = [value for value in new if value not in old]
     withdrawn = [value for value in old if value not in new]
     change = Change(

@@ -277,7 +277,9 @@ class StatusBuilder:
             rows.append(wording.state_store_alert(self._store.error))
         if resigned is not None:
             rows.append(wording.fenced_out_alert(resigned.why))
-        rows += wording.released_name_alerts(self._released, operator, self._zones)
+        if context.lease is not None or settings.dry_run:
+            # A follower cannot tell: the leader may have a name that its own configuration lacks.
+            rows += wording.released_name_alerts(self._released, operator, self._zones)
         held = self._writer.history.held
         rows += wording.reverted_drift_alerts(self._reverted_edits, held, settings, now)
         rows += wording.override_and_pause_alerts(operator, settings, now)

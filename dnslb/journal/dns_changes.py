@@ -72,6 +72,7 @@ class ChangeCollector:
                         self._add_stored(stored, now.wall, isinstance(event, StateLoaded))
 
     def _add_stored(self, stored: Checkpoint, wall: float, by_others: bool) -> None:
+        self._resolve_in_flight_writes(stored)
         if by_others and self._stored is not None:
             why = "reason not recorded in this journal"
             if self._leader:
@@ -80,7 +81,6 @@ class ChangeCollector:
                 if sorted(change.after) != sorted(self._newest.get(change.key, change.before)):
                     self._put(change)
         self._stored = stored
-        self._resolve_in_flight_writes(stored)
 
     def _put(self, change: ChangeView) -> None:
         if change.applied_wall is not None:

@@ -271,15 +271,13 @@ class ReconstructedState:
     def published_of(self, line: LoadBalancerLine) -> tuple[str, ...] | None:
         """Return the load balancer's addresses in DNS, or None if they are unknown.
 
-        A follower does not read zones, so its result comes from the state that the leader stored. A
-        write that the leader was about to send is assumed to have succeeded, because its completion
-        is stored only with the leader's next decision.
+        A follower does not read zones, so its result comes from the state that the leader stored.
         """
         owned = self.state.checkpoint.owned
         ours = [owned.get(RRsetKey(line.name, rtype)) for rtype in MANAGED_RTYPES]
         if self._lease is not None or not any(ours):
             return None if line.published is None else tuple(line.published)
-        return tuple(value for one in ours if one is not None for value in one.newest)
+        return tuple(value for one in ours if one is not None for value in one.values)
 
 
 def _zone(sighting: VerificationReport) -> ZoneView:
