@@ -8,124 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-TITLES: Mapping[str, str] = {
-    "agent-refused": "agent rejected",
-    "agent-silent": "agent not reporting",
-    "agent-suspect": "agent unreliable",
-    "all-down": "all endpoints down",
-    "awaited": "waiting for health checks",
-    "broken-zone-file": "invalid zone file",
-    "bulk-refused": "bulk request rejected",
-    "certificate-ends": "certificate expiry",
-    "certificate-expires": "endpoint certificate expiry",
-    "certificate-not-in-force": "certificate not in use",
-    "check-cached": "health check answered by a cache",
-    "check-proxy": "health check answered by a proxy",
-    "check-static": "health check of a static file",
-    "checks-late": "health checks delayed",
-    "circular-check": "circular health check",
-    "cname": "record type conflict",
-    "config-differs": "configuration mismatch",
-    "config-refused": "reload rejected",
-    "config-restart": "restart required",
-    "connect-only": "port-only health check",
-    "credentials-rejected": "provider credentials rejected",
-    "dead-hint": "failed address in HTTPS record",
-    "decides-alone": "health reports not shared",
-    "degraded": "degraded",
-    "delegated-elsewhere": "zone delegated elsewhere",
-    "disagreement": "agents disagree",
-    "disagreements": "agents disagree",
-    "drift": "edited outside dnslb",
-    "drift-restored": "outside edit reverted",
-    "dropped": "change rejected",
-    "dry-run": "dry run",
-    "dry-run-voter": "Raft voter in a dry run",
-    "ending-drain": "drain expires soon",
-    "ending-force-down": "force-down expires soon",
-    "ending-force-up": "force-up expires soon",
-    "endless-drain": "drain without expiry",
-    "endless-force-down": "force-down without expiry",
-    "endless-force-up": "force-up without expiry",
-    "endpoints-from": "discovery problem",
-    "etcd": "cannot read from etcd",
-    "etcd-both": "reports in both etcd stores",
-    "etcd-left-out": "health checks unsupported through etcd",
-    "etcd-malformed": "invalid report in etcd",
-    "failover-blocked": "failover blocked",
-    "family-down": "address family down",
-    "frozen": "name not updated",
-    "gate-closed": "failover blocked",
-    "heartbeat-failed": "heartbeat failed",
-    "held-configuration": "configuration needs approval",
-    "held-drift": "edited outside dnslb",
-    "held-first-contact": "unmanaged record",
-    "held-return": "failback needs approval",
-    "held-wildcard": "wildcard conflict",
-    "held-withdrawal": "withdrawal held",
-    "journal": "journal not writable",
-    "kubernetes": "Lease inaccessible",
-    "kubernetes-state": "state ConfigMap problem",
-    "kubernetes-state-lost": "stored state lost",
-    "kubernetes-watch": "Lease watch failed",
-    "lease-state": "leader cannot update DNS",
-    "lease-stuck": "Lease stuck",
-    "login-refused": "health check login refused",
-    "long-ttl": "long TTL",
-    "loopback-published": "loopback address configured",
-    "monitor-list": "cannot write health checks to etcd",
-    "monitor-list-contested": "health checks overwritten in etcd",
-    "no-provider": "no provider",
-    "no-quorum-of-agents": "too few agents reporting",
-    "no-zone": "zone not found",
-    "not-loaded": "zone file not loaded",
-    "not-published": "change not confirmed by name server",
-    "not-ready": "cannot fail over",
-    "not-verified": "changes not verified",
-    "notify-failed": "notification failed",
-    "old-zone-served": "outdated zone served",
-    "outage": "outage",
-    "password-expiry": "provider password expiry",
-    "paused": "DNS updates paused",
-    "plan-refused": "safety check failed",
-    "provider-unreachable": "provider unreachable",
-    "raft-address": "member address mismatch",
-    "raft-copy": "cloned member",
-    "raft-no-leader": "no leader",
-    "raft-no-reserve": "no failure tolerance",
-    "raft-refused": "connection failed",
-    "raft-removed": "member removed",
-    "raft-silent": "member unreachable",
-    "raft-slow": "unstable leadership",
-    "raft-waiting": "cluster setup incomplete",
-    "released": "removed from the configuration",
-    "reload-failed": "zone reload failed",
-    "reload-untested": "zone reload untested",
-    "resigned": "fenced out",
-    "response-stale": "stale health check response",
-    "response-static": "health check now gets a static file",
-    "rival-writer": "conflicting writer",
-    "role-unchecked": "role not verified",
-    "serial-not-raised": "zone serial not incremented",
-    "server-silent": "DNS server unreachable",
-    "service-error": "health check passes despite an error",
-    "signatures-ended": "DNSSEC signatures expired",
-    "site-degraded": "site degraded",
-    "site-down": "site down",
-    "site-overridden": "site overridden",
-    "state-directory": "state directory problem",
-    "state-store": "cannot save state",
-    "test": "test alert",
-    "unconditional-writes": "unfenced writes",
-    "unknown": "health unknown",
-    "visitors": "auto-detected check problem",
-    "would-empty": "update would remove all addresses",
-    "zone-error": "zone error",
-    "zone-errors": "errors in several zones",
-    "zone-unknown": "zone lookup failed",
-}
+from dnslb.api.alert_kinds import Kind, entry_of
+
+TITLES: Mapping[str, str] = {kind.value: kind.entry.title for kind in Kind}
 """The title of each alert kind."""
-_OUTAGE = "outage"
 _MORE = "more"
 _PLACEHOLDER_SUBJECTS = frozenset(
     {
@@ -140,15 +26,14 @@ _NAMES_MAX = 2
 
 def alert_title(kind: str, severity: str) -> str:
     """Return an alert's title, or the kind itself if it comes from a newer release."""
-    if kind == _OUTAGE and severity != "critical":
+    if kind == Kind.OUTAGE and severity != "critical":
         return "endpoint failure"
-    return TITLES.get(kind, kind)
+    return entry_of(kind).title
 
 
 def has_change_id(kind: str) -> bool:
     """Return whether the subject of this kind of alert is the id of a held change."""
-    # A failback is approved by its name or site.
-    return kind == "dropped" or (kind.startswith("held-") and kind != "held-return")
+    return entry_of(kind).scope == "change"
 
 
 def display_subject(kind: str, subject: str, server: str = "") -> str:
@@ -157,7 +42,7 @@ def display_subject(kind: str, subject: str, server: str = "") -> str:
     ``server`` is the address of the DNS server that the alert is about, if any. An outage has no
     subject here, because it is stored under only one of its addresses; see `outage_subject`.
     """
-    if kind in (_OUTAGE, "raft-no-leader", subject):
+    if kind in (Kind.OUTAGE, "raft-no-leader", subject):
         return ""
     if kind == "server-silent" and server:
         return server

@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Sequence
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.cli.help_pages import NOTIFY_TEST
 from dnslb.cli.provider_access import load_required_config
 from dnslb.config.config import Config
@@ -64,7 +65,9 @@ async def _send_test_alert(config: Config) -> None:
     assert config.notify is not None
     delivery, wall = Delivery(config.notify, config.instance_id), wall_s()
     sentence = f"test alert from {config.instance_id}: nothing is wrong"
-    row = StatusAlert("warning", "test", config.instance_id, wall, sentence, "no action is needed")
+    row = StatusAlert(
+        "warning", Kind.TEST, config.instance_id, wall, sentence, "no action is needed"
+    )
     incident = Incident(f"test-{int(wall)}", "warning", wall, sentence, ())
     resolved = Notification(incident, "resolved", headline=Headline(label_of(row)))
     for message in (Notification(incident, "firing", (row,)), resolved):

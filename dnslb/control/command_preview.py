@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from dnslb.api import messages
+from dnslb.api.alert_kinds import Kind
 from dnslb.compat.address_override_encoding import decode_subject
 from dnslb.control.serializers import VoteLookup
 from dnslb.errors import InvalidValue
@@ -467,7 +468,7 @@ class PreviewBuilder:
 
     def _preview_failback(self, kind: str, subject: str) -> None:
         """Preview approving or rejecting the held failback of a site or a load balancer."""
-        waiting = {row.subject for row in self._status.attention if row.kind == "held-return"}
+        waiting = {row.subject for row in self._status.attention if row.kind == Kind.HELD_RETURN}
         if subject not in waiting:
             self._preview["forbids"] = "this site or name has no failback waiting for approval"
         elif kind == "approve":

@@ -11,6 +11,7 @@ from collections.abc import Callable, Container, Mapping
 
 import trio
 
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title, has_change_id
 from dnslb.daemon.alert_labels import label_of, with_shown_subject
 from dnslb.daemon.alert_log_fields import AlertSubjects
@@ -33,14 +34,7 @@ _LEVELS: Mapping[Severity, int] = {
     "warning": logging.WARNING,
     "info": logging.INFO,
 }
-_EVENT_OF_KIND = {
-    "config-refused": "config-refused",
-    "frozen": "frozen",
-    "not-published": "not-published",
-    "zone-error": "zone-error",
-    "zone-unknown": "zone-error",
-}
-REPLACED_EVENTS = frozenset({*_EVENT_OF_KIND.values(), "caught-up", "held"})
+REPLACED_EVENTS = frozenset({"caught-up", *(kind.entry.event for kind in Kind if kind.entry.event)})
 """The event kinds that are logged only at debug level, because an alert reports the same thing.
 
 The alert's log line carries the event's fields.
@@ -136,7 +130,7 @@ class AlertLog:
             text = f"alert resolved: {label}"
             if lb and lb not in status.loadbalancers:
                 text += f"; {lb} was removed from the configuration"
-            if alert.kind == "not-published" and alert.subject != MORE:
+            if alert.kind == Kind.NOT_PUBLISHED and alert.subject != MORE:
                 fields |= _event_fields(alert, about) | {"event": "caught-up"}
         log.info("%s", text, extra={"fields": fields})
 
@@ -202,11 +196,12 @@ def _event_fields(alert: StatusAlert, about: Mapping[str, str]) -> dict[str, str
     The alert is logged instead of that event, so it carries the event's fields, which log filters
     may rely on.
     """
-    if alert.subject == MORE:
+    event = entry_of(alert.kind).event
+    if alert.subject == MORE or not event:
         return {}
-    if alert.kind.startswith("held-"):
+    if event == "held":
         addresses = about.get("address", "").replace(",", ", ")
-        return {"event": "held", "id": alert.subject, "addresses": addresses}
-    if alert.kind == "not-published":
-        return {"event": alert.kind, "server": alert.subject.partition(" at ")[2]}
-    return {"event": _EVENT_OF_KIND[alert.kind]} if alert.kind in _EVENT_OF_KIND else {}
+        return {"event": event, "id": alert.subject, "addresses": addresses}
+    if alert.kind == Kind.NOT_PUBLISHED:
+        return {"event": event, "server": alert.subject.partition(" at ")[2]}
+    return {"event": event}

@@ -5,18 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import cached_property
 
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.names import is_ip_address
 from dnslb.model.status import OUTAGE, ChangeView, Status, StatusAlert
 
 ADDRESSES_MAX = 10
-_FAILED_ADDRESS_KINDS = frozenset({"all-down", "degraded", "family-down"})
-_OF_NAMES = _FAILED_ADDRESS_KINDS | {
-    *("awaited", "cname", "disagreement", "drift", "drift-restored", "frozen", "held-return"),
-    *("long-ttl", "rival-writer", "unknown", "visitors", "would-empty"),
-}
-"""The kinds of alert whose subject always names a load balancer, even if a zone has the
-same name.
-"""
+
+
+def _reports_failed_addresses(alert: StatusAlert) -> bool:
+    """Return whether an alert is about one name's addresses that are down."""
+    entry = entry_of(alert.kind)
+    return entry.scope == "name" and Kind.OUTAGE.entry in entry.causes
 
 
 class AlertSubjects:
@@ -36,17 +35,18 @@ class AlertSubjects:
 
     def _about(self, alert: StatusAlert) -> tuple[str, Iterable[str]]:
         status, first_word = self._status, alert.subject.partition(" ")[0]
-        if alert.kind.startswith(("held-", "dropped")) and alert.subject in self._changes:
+        scope = entry_of(alert.kind).scope
+        if scope == "change" and alert.subject in self._changes:
             change = self._changes[alert.subject]
             return change.key.name, set(change.before) ^ set(change.after)
-        if alert.kind.startswith(("ending-", "endless-")):
+        if scope == "override":
             return self._of_override(alert.subject)
         if alert.kind == OUTAGE:
             return self._of_outage(alert.subject, first_word)
         view = status.loadbalancers.get(first_word)
-        if view is None or (first_word in status.zones and alert.kind not in _OF_NAMES):
+        if view is None or (first_word in status.zones and scope != "name"):
             return "", ()
-        deaths = view.deaths if alert.kind in _FAILED_ADDRESS_KINDS else ()
+        deaths = view.deaths if _reports_failed_addresses(alert) else ()
         return view.name, (death.address for death in deaths)
 
     def _of_outage(self, subject: str, first_address: str) -> tuple[str, Iterable[str]]:
@@ -56,7 +56,7 @@ class AlertSubjects:
         Once that address has recovered, the addresses that are still down take its place.
         """
         effects = (row for row in self._status.attention if row.part_of == subject)
-        names = {row.subject for row in effects if row.kind in _FAILED_ADDRESS_KINDS}
+        names = {row.subject for row in effects if _reports_failed_addresses(row)}
         is_one = len(names) == 1 and names <= self._status.loadbalancers.keys()
         views = (self._status.loadbalancers.get(name) for name in names)
         down = {death.address for view in views if view is not None for death in view.deaths}

@@ -9,27 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping
 
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.daemon.alert_log_fields import AlertSubjects
 from dnslb.daemon.alert_log_throttle import AlertKey
 from dnslb.decide.alerts.root_causes import link_to_root_causes, root_causes_by_subject
 from dnslb.model.config_warnings import LOCAL_ONLY_ADDRESSES
 from dnslb.model.status import MORE, OUTAGE, SEVERITIES, LoadBalancerView, Status, StatusAlert
-
-_HEALTH_KINDS = ("all-down", "degraded", "disagreement", "family-down")
-_SITE_KINDS = ("site-degraded", "site-down")
-_TOPIC_OF_KIND = {
-    kind: kinds[0]
-    for kinds in (
-        (*_HEALTH_KINDS, "unknown", "frozen", "visitors"),
-        (*_SITE_KINDS, "site-overridden"),
-        ("agent-silent", "agent-suspect"),
-        ("drift", "held-drift"),
-        ("no-zone", "zone-unknown"),
-        ("raft-refused", "raft-silent"),
-    )
-    for kind in kinds
-}
-"""Groups the kinds that report different states of the same thing."""
 
 
 def find_successor(
@@ -48,7 +33,7 @@ def find_successor(
         if not is_alike or rank(row.severity) > rank(alert.severity):
             continue
         # The subject of a held change is an id, which changes whenever its addresses do.
-        is_change = alert.kind.startswith("held-") and alert.kind != "held-return"
+        is_change = entry_of(alert.kind).scope == "change"
         if subjects.fields(row).get("lb") == lb if is_change else row.subject == alert.subject:
             return row
     linked = link_to_root_causes([*newer, alert._replace(part_of=None)], status.zones)[-1]
@@ -56,7 +41,7 @@ def find_successor(
 
 
 def _topic(kind: str) -> str:
-    return _TOPIC_OF_KIND.get(kind, kind)
+    return entry_of(kind).topic or kind
 
 
 def missing_evidence(alert: StatusAlert, about: Mapping[str, str], status: Status) -> str | None:
@@ -65,14 +50,21 @@ def missing_evidence(alert: StatusAlert, about: Mapping[str, str], status: Statu
     The text follows "cannot be checked while". ``about`` has the alert's ``lb`` and ``address`` log
     fields.
     """
-    if alert.kind in (*_HEALTH_KINDS, *_SITE_KINDS, OUTAGE):
+    entry = entry_of(alert.kind)
+    if alert.kind in (OUTAGE, Kind.DISAGREEMENT) or (
+        Kind.OUTAGE.entry in entry.causes and entry.scope != "change"
+    ):
         return _missing_health(alert, about, status)
-    if alert.kind == "agent-suspect" and any(
+    if alert.kind == Kind.AGENT_SUSPECT and any(
         agent.name == alert.subject and not agent.fresh for agent in status.agents
     ):
         return f"agent {alert.subject} is not reporting"
-    view = status.loadbalancers.get(alert.subject) if alert.kind == "no-zone" else None
-    if view and view.zone is None and any(row.kind == "zone-unknown" for row in status.attention):
+    view = status.loadbalancers.get(alert.subject) if alert.kind == Kind.NO_ZONE else None
+    if (
+        view
+        and view.zone is None
+        and any(row.kind == Kind.ZONE_UNKNOWN for row in status.attention)
+    ):
         return f"the zone lookup for {view.name} is failing"
     return None
 
@@ -82,14 +74,14 @@ def _missing_health(alert: StatusAlert, about: Mapping[str, str], status: Status
     for view in _views_of(alert, about, status):
         if view.frozen is not None:
             return f"dnslb is not updating {view.name}"
-        if alert.kind == "all-down" and view.unserved and view.living:
+        if alert.kind == Kind.ALL_DOWN and view.unserved and view.living:
             continue  # Its state is unknown only because DNS does not serve its records.
         if alert.kind != OUTAGE and view.state == "unknown":
             return f"the health of {view.name} is unknown"
         for one in view.endpoints if view.state != "healthy" else ():
             if one.endpoint.address in addresses and one.verdict.state == "unknown":
                 return f"the health of {one.endpoint.address.removesuffix('.')} is unknown"
-    if any(row.kind == "no-quorum-of-agents" for row in status.attention):
+    if any(row.kind == Kind.NO_QUORUM_OF_AGENTS for row in status.attention):
         return "too few agents are reporting"
     return None
 
@@ -105,12 +97,14 @@ def _views_of(
 
 def why_still_true(alert: StatusAlert, about: Mapping[str, str], status: Status) -> str | None:
     """Explain why an alert has ended although its text is still true, or return None."""
-    if alert.kind.startswith("held-") and alert.subject in status.operator.dropped:
+    if entry_of(alert.kind).event == "held" and alert.subject in status.operator.dropped:
         return "the change was rejected"
     is_configured = "lb" not in about or about["lb"] in status.loadbalancers
-    if alert.kind == "dropped" and alert.subject in status.operator.dropped and is_configured:
+    if alert.kind == Kind.DROPPED and alert.subject in status.operator.dropped and is_configured:
         return "the change is not needed at the moment"
-    view = status.loadbalancers.get(alert.subject) if alert.kind == "loopback-published" else None
+    view = (
+        status.loadbalancers.get(alert.subject) if alert.kind == Kind.LOOPBACK_PUBLISHED else None
+    )
     if view and any(one.endpoint.address in LOCAL_ONLY_ADDRESSES for one in view.endpoints):
         return "the address is still configured, but is not in use now"
     # A follower's outage alert gives way to the leader's, which may have another subject.

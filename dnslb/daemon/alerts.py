@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.model.status import (
     NO_FACTS,
@@ -23,9 +24,7 @@ from dnslb.model.status import (
 )
 from dnslb.ports import Alerts
 
-CONFIG_REFUSED = "config-refused"
-_CLUSTER_WIDE_KINDS = frozenset({"server-silent", "raft-silent", "raft-no-reserve"})
-"""Alert kinds that concern the whole cluster rather than this instance alone."""
+CONFIG_REFUSED = Kind.CONFIG_REFUSED
 _SAME_OUTAGE_S = 5.0
 """If this instance notices an outage at most this many seconds after the leader did, both count as
 the same outage.
@@ -85,9 +84,7 @@ class ActiveAlerts:
     def without_local_alerts(self, rows: Iterable[StatusAlert]) -> list[StatusAlert]:
         """Return the alerts that also apply to other instances, dropping the local ones."""
         return [
-            r
-            for r in rows
-            if r.kind in _CLUSTER_WIDE_KINDS or (r.kind, r.subject) not in self._rows
+            r for r in rows if entry_of(r.kind).is_shared or (r.kind, r.subject) not in self._rows
         ]
 
     def _merge(self, status: Status) -> tuple[StatusAlert, ...]:

@@ -15,6 +15,7 @@ from typing import TypeVar
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.config.endpoint_sources import SRV
 from dnslb.config.file_sd_labels import TargetWarning
 from dnslb.config.file_sd_targets import ListedTarget, read_targets
@@ -34,7 +35,7 @@ from dnslb.net.file_io_timeouts import FILE_S_MAX, BackgroundCall
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts
 
-ALERT = "endpoints-from"
+ALERT = Kind.ENDPOINTS_FROM
 LOOK_S = 1.0
 BATCH_S = 0.2
 """The shortest interval between two polls of a Kubernetes source, which batches its changes."""

@@ -14,6 +14,7 @@ from pathlib import Path
 import trio
 
 from dnslb import __version__
+from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import to_time
 from dnslb.config.config import Config, RaftConfig
 from dnslb.control.access_policy import AccessPolicy
@@ -216,7 +217,7 @@ ENDS_SOON_SHARE = 0.2
 """The expiry warning is raised only when less than this fraction of a certificate's lifetime is
 left. Short-lived certificates that are renewed daily therefore cause no warnings.
 """
-ENDS, NOT_IN_FORCE = "certificate-ends", "certificate-not-in-force"
+ENDS, NOT_IN_FORCE = Kind.CERTIFICATE_ENDS, Kind.CERTIFICATE_NOT_IN_FORCE
 
 
 class RaftListener:

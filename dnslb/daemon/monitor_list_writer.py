@@ -14,6 +14,7 @@ from collections.abc import Callable
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.publish.zone_worker import WriteGate
 from dnslb.decide.events_and_actions import PublishMonitorList
 from dnslb.errors import SourceError
@@ -33,7 +34,7 @@ program is assumed to be overwriting it.
 """
 RIVAL_WRITES = 3
 WRITES_KEPT = 32
-FAILED, CONTESTED = "monitor-list", "monitor-list-contested"
+FAILED, CONTESTED = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED
 _PAUSE_S = 0.5
 """The pause after each attempt to write the monitor list, even if the list was already correct or
 this instance was not allowed to write.

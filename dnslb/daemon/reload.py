@@ -13,6 +13,7 @@ from pathlib import Path
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import FLAGS, Config
 from dnslb.config.errors import ConfigProblems
 from dnslb.config.value_parsing import Secret
@@ -122,7 +123,7 @@ def summarize_status(status: Status) -> str:
 
 
 log = logging.getLogger(__name__)
-RESTART = "config-restart"
+RESTART = Kind.CONFIG_RESTART
 
 
 @dataclass(eq=False)

@@ -11,6 +11,7 @@ from functools import partial
 from itertools import chain, islice
 from types import MappingProxyType
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.alerts import readiness, wording
 from dnslb.decide.alerts.outage_grouping import OutageGrouper
 from dnslb.decide.balancer import find_pause
@@ -125,12 +126,12 @@ class AlertList:
         names = [
             r
             for r in self._balancer_alerts.listed()
-            if r.kind != "unknown" or not (is_starting or r.subject in noted)
+            if r.kind != Kind.UNKNOWN or not (is_starting or r.subject in noted)
         ]
         if waits_for_agents:
-            names = [r._replace(severity="info") if r.kind == "unknown" else r for r in names]
+            names = [r._replace(severity="info") if r.kind == Kind.UNKNOWN else r for r in names]
         others = [*others, *wording.provider_failure_alerts(self._failing_zones, now)]
-        if (disputed := self._balancer_alerts.count("disagreement")) > 1:
+        if (disputed := self._balancer_alerts.count(Kind.DISAGREEMENT)) > 1:
             others.append(wording.disagreements_alert(disputed))
         if settings.providers:
             others += self._held_change_alerts(history, settings)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.explanations import join_limited
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME
@@ -16,7 +17,7 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.status import StatusAlert
 from dnslb.model.stored_state import OwnedRRset
 
-ALERT = "cname"
+ALERT = Kind.CNAME
 
 
 def type_conflicts(lb: LoadBalancer, zone: ZoneState) -> list[StatusAlert] | None:

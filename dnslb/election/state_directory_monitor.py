@@ -21,6 +21,7 @@ from typing import Protocol
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import CommandRefused, LocalError
@@ -28,7 +29,7 @@ from dnslb.model.lease import Lease
 from dnslb.ports import Alerts, Elector, PublishLease
 
 CHECK_EVERY_S = 1.0
-STATE_DIRECTORY = "state-directory"
+STATE_DIRECTORY = Kind.STATE_DIRECTORY
 """The alert kind for a lost state directory."""
 
 

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import Action, Event
 from dnslb.journal.files import JournalFileWriter
@@ -149,7 +150,7 @@ class JournalRecorder:
         while True:
             try:
                 await self._start_file(first=first)
-                self._alerts.clear("journal")
+                self._alerts.clear(Kind.JOURNAL)
                 self.past.unwritten_since_wall = None
                 await self._write_until_rotation()
             except Exception as error:  # noqa: BLE001 - the journal must never end the daemon
@@ -165,7 +166,7 @@ class JournalRecorder:
             log.error("writing the journal failed because of a bug in dnslb", exc_info=error)
         self._alerts.put(
             "warning",
-            "journal",
+            Kind.JOURNAL,
             str(self._directory),
             f"the journal cannot be written, so its history will have a gap: {why}",
             "check the free space and permissions of the journal directory. Failover is not "

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import to_time
 from dnslb.model.records import RRsetKey
 from dnslb.net.clock import Clock
@@ -48,7 +49,7 @@ HOSTS_MAX = 3
 """The maximum number of name servers to try, in the parent zone or in the delegation."""
 ENDED_S = 300.0
 """The grace period after a signature's expiry, to allow for clock skew."""
-DELEGATED, SIGNATURES = "delegated-elsewhere", "signatures-ended"
+DELEGATED, SIGNATURES = Kind.DELEGATED_ELSEWHERE, Kind.SIGNATURES_ENDED
 
 Ask = Callable[[str, Question], Awaitable[DnsResponse | None]]
 """Sends a query to an address; returns the response, or None if there is none."""

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.net.dns.wire import HTTPS, QUESTION, name_end
 from dnslb.ports import Alerts, PublishedRecords
 from dnslb.verify.delegation import Find
@@ -20,7 +21,7 @@ from dnslb.verify.servers import ASK_S_MAX, NameServersUnknown
 EVERY_S = 10.0
 NAME_S = 0.1
 """The pause between the queries for two names."""
-DEAD_HINT = "dead-hint"
+DEAD_HINT = Kind.DEAD_HINT
 _HINT_ADDRESS_BYTES = {4: 4, 6: 16}
 """The address size in bytes for the parameter keys of ``ipv4hint`` and ``ipv6hint``."""
 

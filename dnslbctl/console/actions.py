@@ -17,6 +17,7 @@ from rich.text import Text
 from textual.app import App, SystemCommand
 from textual.screen import Screen
 
+from dnslb.api.alert_kinds import entry_of
 from dnslbctl.client import Failed, Unreached, quote
 from dnslbctl.console.forms import active_overrides, approvals, bulk, membership, overrides, submit
 from dnslbctl.console.forms.base import Form, FormEvaluation
@@ -73,7 +74,6 @@ PREVIEW_TIMEOUT_S = 1.0
 
 After that, the command's form opens without the preview.
 """
-_SITE_ALERT_KINDS = ("site-down", "site-degraded", "site-overridden")
 READ_ONLY = "this console is read-only; restart it without --read-only to run commands"
 
 
@@ -170,7 +170,11 @@ class CommandActions(App[None]):
     def _selected_site(self) -> str:
         """Return the site that the selected alert refers to, or "" if there is none."""
         about = self._selected_alert()
-        return about["subject"] if about is not None and about["kind"] in _SITE_ALERT_KINDS else ""
+        return (
+            about["subject"]
+            if about is not None and entry_of(about["kind"]).scope == "site"
+            else ""
+        )
 
     def _endpoint_under_site_override(self, subject: str) -> tuple[Key, EndpointRow] | None:
         """Return one endpoint that the site override `subject` ("site:NAME") covers.

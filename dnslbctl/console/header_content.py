@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import from_time, to_time
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.output import Span, display_width, format_expiry, sanitize, short_duration
@@ -176,7 +177,7 @@ def _condition_banner(rows: RowFormatter, trouble: Disconnection | None) -> Span
     if status["dry_run"]:
         return "DRY RUN: this instance does not write to DNS.", "warn"
     if status["role"] == "waiting":
-        info = next((a for a in status["attention"] if a["kind"] == "raft-waiting"), None)
+        info = next((a for a in status["attention"] if a["kind"] == Kind.RAFT_WAITING), None)
         step = f" {info['next'][:1].upper()}{info['next'][1:]}" if info is not None else ""
         return (
             (

@@ -12,6 +12,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from dnslb.api import messages
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslbctl.output import sanitize
 from dnslbctl.quorum import is_reachability_unknown, is_unreachable
 from dnslbctl.viewmodel import EndpointRow, ViewModel
@@ -46,22 +47,22 @@ class RecoveryAdvisor:
         return self._specific_steps(row) or self._diagnostic_steps(row)
 
     def _specific_steps(self, row: messages.Attention) -> Sequence[RecoveryStep]:
-        match row["kind"]:
-            case "raft-refused" if row["severity"] != "info":
+        match entry_of(row["kind"]).steps:
+            case _ if row["kind"] == Kind.RAFT_REFUSED and row["severity"] != "info":
                 # Suggest no restart: the member is running, and the alert already says what to fix.
                 return ()
-            case "raft-silent" | "raft-refused" | "raft-no-reserve" | "raft-no-leader":
+            case "restart-member":
                 return self._member_restart_steps(row["subject"])
-            case "agent-silent":
+            case "restart-agent" if entry_of(row["kind"]).scope == "host":
                 return self._agent_restart_steps([row["subject"]])
-            case "no-quorum-of-agents":
+            case "restart-agent":
                 silent = [agent["name"] for agent in self.picture.agents if not agent["fresh"]]
                 return self._agent_restart_steps(silent[:_AGENTS_MAX])
-            case "agent-suspect":
+            case "diagnose-agent":
                 return self._diagnose_agent(row["subject"])
-            case "server-silent" | "zone-error" | "zone-errors":
+            case "start-dns-server":
                 return self._start_server(row["about"].get("server"))
-            case "certificate-ends":
+            case "renew-certificate":
                 member = row["subject"]
                 made = "in the directory where the cluster's certificates were created"
                 there = f"on {self._name_with_host(member)}, with the file from the previous step"
@@ -69,9 +70,9 @@ class RecoveryAdvisor:
                     _step(made, "dnslb", "cluster", "renew", member),
                     _step(there, "dnslb", "cluster", "join", f"{member}.dnslb"),
                 ]
-            case "config-differs" if not self.in_pods:
+            case "compare-configuration" if not self.in_pods:
                 return self._config_comparison_steps(row["subject"])
-            case "not-published":
+            case "diagnose-name-server":
                 return self._diagnose_name_server(*row["subject"].partition(" at ")[::2])
             case _ if command := row["about"].get("command"):
                 where = row["next"].removesuffix(command).rstrip(" :")

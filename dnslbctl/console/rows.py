@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from dnslb.api import messages
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.codec import from_time
 from dnslbctl import display_terms as words, sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
@@ -33,13 +34,13 @@ Compare with these constants, not with string literals.
 """
 REPAIR = "Troubleshoot"
 """The label of `x` for alerts that have no form, where it shows suggested shell commands."""
-ZONE_ERRORS = ("zone-error", "zone-errors")
-_NEXT_STEP_BY_KIND = {
-    "released": RELEASE,
-    "paused": RESUME,
-    **dict.fromkeys(ZONE_ERRORS, SYNC),
-    "held-return": DECIDE,
-    "ending-drain": PROLONG,
+_LABEL_OF_COMMAND = {
+    "approve": DECIDE,
+    "clear": CLEAR,
+    "drain": PROLONG,
+    "release": RELEASE,
+    "resume": RESUME,
+    "sync": SYNC,
 }
 _BAD_EVENTS = frozenset({"frozen", "write-failed", "zone-error", "state-store", "resigned"})
 _WARNING_EVENTS = frozenset({"held", "notice", "stall", "config-refused", "config-problem"})
@@ -82,7 +83,7 @@ class RowFormatter(RenderContext):
     def _alert_text(self, row: messages.Attention) -> str:
         """Return an alert's message, prefixed with its subject unless it already names it."""
         subject, sentence = self.subject_of(row), row["sentence"]
-        is_named = row["kind"] == "server-silent" or subject in sentence.partition(": ")[0]
+        is_named = row["kind"] == Kind.SERVER_SILENT or subject in sentence.partition(": ")[0]
         return sentence if is_named else f"{subject}: {sentence}"
 
     def subject_of(self, row: messages.Attention) -> str:
@@ -95,18 +96,17 @@ class RowFormatter(RenderContext):
         kind = row["kind"]
         if self.picture.held_changes_of_alert(row):
             return DECIDE
-        if kind.startswith("endless-"):
-            return CLEAR
-        if kind in ZONE_ERRORS and "server" in row["about"]:
+        command = entry_of(kind).command
+        if command == "sync" and "server" in row["about"]:
             # Offer troubleshooting instead of a sync, which would fail while the DNS server does
             # not respond.
             return REPAIR
-        if kind in _NEXT_STEP_BY_KIND:
-            return _NEXT_STEP_BY_KIND[kind]
+        if command:
+            return _LABEL_OF_COMMAND[command]
         if row["severity"] != "info" or "command" in row["about"]:
             return REPAIR
         is_member = any(member["id"] == row["subject"] for member in self.picture.members)
-        return REPAIR if kind == "raft-refused" and is_member else ""
+        return REPAIR if kind == Kind.RAFT_REFUSED and is_member else ""
 
     # --------------------------------------------------------------------------------- endpoints
 

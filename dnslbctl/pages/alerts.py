@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_title, display_subject
 from dnslbctl.display_terms import SEVERITIES, RenderContext
 from dnslbctl.output import Line, Terminal, paragraph, sanitize, since
@@ -12,11 +13,11 @@ from dnslbctl.output import Line, Terminal, paragraph, sanitize, since
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-OUTAGE = "outage"
+OUTAGE = Kind.OUTAGE
 """The kind of alert for many simultaneous failures; its subject names only one of them."""
 _MORE = "more"
 """The subject of the alert that stands for the unlisted alerts of its kind."""
-_KINDS_NOT_SHOWN = (OUTAGE, "released")
+_KINDS_NOT_SHOWN = (OUTAGE, Kind.RELEASED)
 """The kinds that would contradict their alert.
 
 An endpoint failure is not an outage, and the advice of "released" is to release the name.
@@ -40,7 +41,7 @@ def root_cause_alerts(status: messages.Status) -> list[messages.Attention]:
 
 def rejected_change_ids(status: messages.Status) -> frozenset[str]:
     """Return the ids of the held changes that an operator has rejected."""
-    return frozenset(row["subject"] for row in status["attention"] if row["kind"] == "dropped")
+    return frozenset(row["subject"] for row in status["attention"] if row["kind"] == Kind.DROPPED)
 
 
 def describe_held(status: messages.Status, held: Sequence[messages.Change]) -> str:
@@ -65,7 +66,7 @@ def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
         return total - rejected, rejected
     waiting = [row for row in status["attention"] if row["kind"].startswith("held-")]
     # Each of these alerts may stand for several changes.
-    if any(row["subject"] == _MORE or row["kind"] == "held-return" for row in waiting):
+    if any(row["subject"] == _MORE or row["kind"] == Kind.HELD_RETURN for row in waiting):
         return total, 0
     held = min(len(waiting), total)
     return held, total - held

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from dnslb.api.alert_kinds import Kind
 from dnslbctl.output import count
 from dnslbctl.pages.alerts import root_cause_alerts
 from dnslbctl.quorum import is_unreachable, voters_of
@@ -13,8 +14,8 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 ACTION_REQUIRED = "ACTION REQUIRED"
-_RELOAD_UNTESTED = "reload-untested"
-_REJECTED = "dropped"
+_RELOAD_UNTESTED = Kind.RELOAD_UNTESTED
+_REJECTED = Kind.DROPPED
 
 HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
 """The headline labels that other modules test for.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, STATES, override_target
@@ -117,7 +118,7 @@ def _record_problem(picture: ViewModel) -> str:
     covered = empty.intersection(
         change["name"]
         for row in picture.status["attention"]
-        if row["kind"] == "held-wildcard"
+        if row["kind"] == Kind.HELD_WILDCARD
         for change in picture.held_changes_of_alert(row)
     )
     # A wildcard may answer for these too: the API shows one only while a change awaits approval.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import not_serving
 from dnslbctl.display_terms import (
@@ -32,7 +33,6 @@ from dnslbctl.output import (
     text_of,
 )
 from dnslbctl.pages.alerts import (
-    OUTAGE,
     alerts_page,
     describe_held,
     held_and_rejected_counts,
@@ -47,12 +47,6 @@ if TYPE_CHECKING:
 
 _BANNER_LENGTH_MAX = 77
 """What fits in the banner of an 80-column console, besides its padding and a full stop."""
-_KINDS_WITH_NEXT_STEP = frozenset({OUTAGE, "not-published", "raft-waiting"})
-"""Kinds of informational alerts that are shown in full, with their next step."""
-_SHOWN_ELSEWHERE = _KINDS_WITH_NEXT_STEP | {
-    *("degraded", "paused", "dry-run"),
-    *("site-overridden", "site-degraded"),
-}
 _SILENT_S_MIN = 5.0
 """An agent that reported more recently is not silent but ignored, e.g. for reaching no anchor."""
 NAMES_TOLD_MAX = 3
@@ -75,7 +69,7 @@ def status_page(
     urgent = [
         row
         for row in rows_told
-        if row["severity"] != "info" or row["kind"] in _KINDS_WITH_NEXT_STEP
+        if row["severity"] != "info" or entry_of(row["kind"]).notice == "full"
     ]
     if urgent:
         lines += [*alerts_page(urgent, at, terminal), ""]
@@ -258,7 +252,7 @@ def _other_notices(rows: Sequence[messages.Attention]) -> list[str]:
     """Return the informational alerts not shown elsewhere on the page, a few of each kind."""
     alike: dict[str, list[str]] = {}
     for row in rows:
-        if row["severity"] == "info" and row["kind"] not in _SHOWN_ELSEWHERE:
+        if row["severity"] == "info" and entry_of(row["kind"]).notice == "brief":
             alike.setdefault(row["kind"], []).append(row["sentence"])
     news = []
     for sentences in alike.values():
@@ -383,11 +377,11 @@ def _changes_summary(status: messages.Status) -> tuple[Cell]:
 def _blocking_cause(zones: set[str | None], status: messages.Status) -> str:
     """Return why the failing `zones` cannot be updated, as a phrase that follows "blocked"."""
     alerts = status["attention"]
-    unreachable = {row["subject"] for row in alerts if row["kind"] == "server-silent"}
+    unreachable = {row["subject"] for row in alerts if row["kind"] == Kind.SERVER_SILENT}
     affected = {
         row["subject"]
         for row in alerts
-        if row["kind"] == "zone-error" and row.get("part_of") in unreachable
+        if row["kind"] == Kind.ZONE_ERROR and row.get("part_of") in unreachable
     }
     return "because the DNS server is unreachable" if zones <= affected else "by a provider error"
 
@@ -452,12 +446,12 @@ def _is_zone_error_shown(zone: messages.Zone, status: messages.Status) -> bool:
     shown = {
         (row["kind"], row["subject"])
         for row in root_cause_alerts(status)
-        if row["severity"] != "info" and row["kind"] != "zone-errors"
+        if row["severity"] != "info" and row["kind"] != Kind.ZONE_ERRORS
     }
     causes = {
         row.get("part_of")
         for row in status["attention"]
-        if (row["kind"], row["subject"]) == ("zone-error", zone["name"])
+        if (row["kind"], row["subject"]) == (Kind.ZONE_ERROR, zone["name"])
     }
     return ("zone-error", zone["name"]) in shown or any(subject in causes for _, subject in shown)
 

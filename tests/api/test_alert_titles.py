@@ -1,56 +1,10 @@
-"""Every alert kind has a title, and subjects are shown only where they add something."""
+"""An alert's subject is shown only where it adds something."""
 
 from __future__ import annotations
 
-import ast
-import importlib
-from collections.abc import Iterator
-
 import pytest
 
-from dnslb.api.alert_titles import TITLES, alert_label, display_subject, outage_subject
-from tests.tidy import ROOT
-
-COMPUTED_KINDS = {
-    *("held-withdrawal", "held-first-contact", "held-wildcard", "held-drift", "held-configuration"),
-    *(f"{a}-{b}" for a in ("ending", "endless") for b in ("drain", "force-up", "force-down")),
-    *("check-cached", "check-static", "check-proxy", "response-stale", "response-static"),
-    *("connect-only", "login-refused", "loopback-published", "circular-check", "long-ttl"),
-    *("delegated-elsewhere", "signatures-ended", "service-error", "role-unchecked"),
-}
-"""The kinds that reach their alert through a variable, where `kinds_in_source` cannot see them."""
-
-
-def kinds_in_source() -> Iterator[str]:
-    """Yield each alert kind that the daemon gives as a literal or as a module's constant."""
-    for path in (ROOT / "dnslb").rglob("*.py"):
-        if "alert" not in (text := path.read_text()).lower():
-            continue
-        module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-        for node in ast.walk(ast.parse(text)):
-            for kind in kind_expressions(node):
-                if isinstance(kind, ast.Constant):
-                    yield str(kind.value)
-                elif isinstance(kind, ast.Name) and kind.id.isupper():
-                    yield getattr(importlib.import_module(module), kind.id)
-
-
-def kind_expressions(node: ast.AST) -> list[ast.expr]:
-    match node:
-        case ast.Call(func=called, args=arguments):
-            if ast.unparse(called).endswith(("alerts.put", "StatusAlert", "StatusAlert.new")):
-                groups = (one.value if isinstance(one, ast.Starred) else one for one in arguments)
-                flat = [x for one in groups for x in getattr(one, "elts", [one])]
-                return flat[1:2]
-        case ast.Subscript(value=ast.Name("rows"), slice=ast.Tuple([kind, _]), ctx=ast.Store()):
-            return [kind]
-    return []
-
-
-def test_every_kind_has_a_title() -> None:
-    kinds = {*kinds_in_source(), *COMPUTED_KINDS}
-    assert kinds - TITLES.keys() == set()
-    assert TITLES.keys() - kinds == set()
+from dnslb.api.alert_titles import alert_label, display_subject, outage_subject
 
 
 @pytest.mark.parametrize(

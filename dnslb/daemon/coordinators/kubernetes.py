@@ -10,6 +10,7 @@ from random import SystemRandom
 import trio
 
 from dnslb import __version__
+from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.control.handlers import ControlHandlers
 from dnslb.daemon.alerts import CONFIG_REFUSED
@@ -117,11 +118,11 @@ class KubernetesCoordinator(Coordinator):
 
     def reload(self, config: Config) -> None:
         """Raise an alert if this replica's own health checks are its only source of votes."""
-        self._daemon.alerts.clear("decides-alone")
+        self._daemon.alerts.clear(Kind.DECIDES_ALONE)
         if config.agents == (config.instance_id,):
             self._daemon.alerts.put(
                 "info",
-                "decides-alone",
+                Kind.DECIDES_ALONE,
                 config.instance_id,
                 "this replica relies only on its own health checks: it treats endpoints that "
                 "it cannot reach as down, even if other replicas reach them",

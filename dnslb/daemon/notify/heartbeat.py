@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.config.notify import NotifyConfig
 from dnslb.config.value_parsing import Secret
 from dnslb.daemon.logs import file_of
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 EVERY_S = 60.0
 LOOK_S = 1.0
 DEFECT_S = 60.0
-FAILED = "heartbeat-failed"
+FAILED = Kind.HEARTBEAT_FAILED
 _AGAIN = Backoff(first_s=10.0, max_s=EVERY_S)
 """The backoff after a failed heartbeat.
 

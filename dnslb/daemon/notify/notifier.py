@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.config.notify import NotifyConfig
 from dnslb.daemon.coordinators.base import Coordinator
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 LOOK_S = 1.0
 DEFECT_S = 60.0
-FAILED = "notify-failed"
+FAILED = Kind.NOTIFY_FAILED
 _AGAIN = Backoff(first_s=2.0, max_s=300.0)
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.

@@ -15,6 +15,7 @@ from types import TracebackType
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.events_and_actions import (
     Event,
     MarkerClaimEnded,
@@ -650,7 +651,7 @@ class ZoneFinder:
         return Failure("temporary", sentence, jitter=self._context.jitter())
 
 
-SERVER_SILENT = "server-silent"
+SERVER_SILENT = Kind.SERVER_SILENT
 
 
 class ZoneChangeForwarder:

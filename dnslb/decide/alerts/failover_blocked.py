@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.alerts import wording
 from dnslb.decide.explanations import is_or_are, join_limited
 from dnslb.decide.failover_watchdog import BlockedFailover
@@ -13,12 +14,7 @@ from dnslb.decide.state.check_detection import DetectionProblem
 from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
-from dnslb.model.status import FAILOVER_BLOCKED, NO_FACTS, StatusAlert
-
-_OF_EVERY_NAME = ("state-store", "state-directory", "gate-closed", "no-quorum-of-agents")
-"""The kinds of alerts about something that stops all failovers."""
-_OF_NAME_SERVERS = ("broken-zone-file", "not-loaded", "old-zone-served", "serial-not-raised")
-"""The kinds of alerts that explain why name servers do not return a zone's records."""
+from dnslb.model.status import NO_FACTS, StatusAlert
 
 
 @dataclass(slots=True)
@@ -40,18 +36,21 @@ class BlockedFailoverAlerts:
     def _alert(self, blocked: BlockedFailover, held: Sequence[HeldChange]) -> StatusAlert:
         name = blocked.name
         zone = self.zones.by_name.get(self.zones.of_owner.get(name, ""))
-        causes = [(kind, "") for kind in _OF_EVERY_NAME]
-        causes += [(kind, name) for kind in ("frozen", "no-zone", "cname", "unknown")]
+        subjects = {"all": "", "name": name}
         if zone is not None and blocked.stage == "name-server":
-            causes += [("reload-failed", ""), *((kind, zone.name) for kind in _OF_NAME_SERVERS)]
+            subjects |= {"provider": "", "zone": zone.name}
+        possible = Kind.FAILOVER_BLOCKED.entry.causes
+        causes = [(one.id, subjects[one.scope]) for one in possible if one.scope in subjects]
         if quoted := next(self._obstacles(blocked, zone, held), None):
             why, step, facts = quoted.sentence, quoted.next, quoted.facts or NO_FACTS
-            causes.insert(0, (quoted.kind, "" if quoted.kind == "zone-unknown" else quoted.subject))
+            causes.insert(
+                0, (quoted.kind, "" if quoted.kind == Kind.ZONE_UNKNOWN else quoted.subject)
+            )
         else:
             why, step, facts = self._describe_state(blocked, zone), f"dnslbctl why {name}", NO_FACTS
         sentence = f"{_describe_problem(blocked)}: {why}"
         facts = facts._replace(causes=tuple(causes))
-        return StatusAlert.new("critical", FAILOVER_BLOCKED, name, sentence, step, facts)
+        return StatusAlert.new("critical", Kind.FAILOVER_BLOCKED, name, sentence, step, facts)
 
     def _obstacles(
         self, blocked: BlockedFailover, zone: ZoneState | None, held: Sequence[HeldChange]

@@ -12,6 +12,7 @@ from itertools import chain, count, islice
 from operator import attrgetter
 from typing import NamedTuple
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.alerts.outage import (
     OUTAGE_GAP_S,
     AddressStatus,
@@ -223,16 +224,16 @@ class OutageGrouper:
     def _causing_outage(self, row: StatusAlert, held: Mapping[str, HeldChange]) -> str | None:
         """Return the subject of the outage that caused this alert, or None."""
         match row.kind:
-            case "all-down" | "degraded" | "family-down":
+            case Kind.ALL_DOWN | Kind.DEGRADED | Kind.FAMILY_DOWN:
                 return self._newest_outage(row.subject)
-            case "site-down" | "site-degraded":
+            case Kind.SITE_DOWN | Kind.SITE_DEGRADED:
                 return next(
                     (o.subject for o in reversed(self._outages) if row.subject in o.sites), None
                 )
-            case "held-withdrawal":
+            case Kind.HELD_WITHDRAWAL:
                 question = held.get(row.subject)
                 return question and self._newest_outage(question.lb, question.addresses)
-            case "failover-blocked" if row.facts and row.facts.held:
+            case Kind.FAILOVER_BLOCKED if row.facts and row.facts.held:
                 change = held.get(row.facts.held[0])
                 if change is not None and change.kind == "withdrawal":
                     return self._newest_outage(change.lb, change.addresses)

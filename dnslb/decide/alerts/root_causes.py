@@ -5,38 +5,14 @@ The operator then sees one alert per cause.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 
-from dnslb.model.status import (
-    DNS_SERVER,
-    FAILOVER_BLOCKED,
-    NO_FACTS,
-    NOT_READY,
-    OUTAGE,
-    StatusAlert,
-    ZoneView,
-)
+from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.model.status import DNS_SERVER, NO_FACTS, StatusAlert, ZoneView
 
-ZONE_ERRORS = "zone-errors"
-"""The alert kind for several failing zones at one provider."""
-DISAGREEMENTS = "disagreements"
-"""The alert kind for several load balancers on which the agents disagree."""
 _CAUSES = frozenset(
-    {
-        *(OUTAGE, ZONE_ERRORS, DISAGREEMENTS, "no-quorum-of-agents", "agent-suspect"),
-        *("raft-no-leader", "raft-silent", "server-silent", "resigned"),
-        *("broken-zone-file", "credentials-rejected", NOT_READY),
-    }
+    cause.id for kind in Kind if kind is not Kind.FAILOVER_BLOCKED for cause in kind.entry.causes
 )
-
-
-_NO_MAJORITY_KINDS = ("unknown", "disagreement")
-"""The alert kinds for load balancers with endpoints that lack a majority vote."""
-_EXPLAINED_BY_REFUSAL = {
-    "credentials-rejected": ("zone-error", ZONE_ERRORS, "zone-unknown"),
-    NOT_READY: ("zone-error",),
-}
-"""For each kind of alert about a provider's refusal, the kinds that may repeat the same error."""
 
 
 def root_causes_by_subject(rows: Iterable[StatusAlert]) -> dict[str, StatusAlert]:
@@ -63,7 +39,9 @@ def _link_blocked_failovers(rows: list[StatusAlert]) -> list[StatusAlert]:
     A critical alert about the obstacle is the cause. A warning becomes part of the blocked
     failover, whose text quotes it.
     """
-    blocked = [i for i, row in enumerate(rows) if row.kind == FAILOVER_BLOCKED and not row.part_of]
+    blocked = [
+        i for i, row in enumerate(rows) if row.kind == Kind.FAILOVER_BLOCKED and not row.part_of
+    ]
     if not blocked:
         return rows
     roots = root_causes_by_subject(rows)
@@ -77,7 +55,7 @@ def _link_blocked_failovers(rows: list[StatusAlert]) -> list[StatusAlert]:
         related = [positions[key] for key in (rows[i].facts or NO_FACTS).causes if key in positions]
         tops = (roots.get(rows[j].part_of or "", rows[j]) for j in related)
         cause = next((one for one in tops if one.severity == "critical"), None)
-        if cause is not None and cause.kind != FAILOVER_BLOCKED and cause.part_of is None:
+        if cause is not None and cause.kind != Kind.FAILOVER_BLOCKED and cause.part_of is None:
             rows[i] = rows[i]._replace(part_of=cause.subject)
         for j in related:
             if rows[j].severity == "warning" and rows[j].part_of is None:
@@ -86,100 +64,52 @@ def _link_blocked_failovers(rows: list[StatusAlert]) -> list[StatusAlert]:
 
 
 def _link_symptoms(rows: list[StatusAlert], zones: Mapping[str, ZoneView]) -> list[StatusAlert]:
-    subjects: dict[str, list[str]] = {}
+    """Link each alert to the first of its kind's possible causes that is firing and fits it."""
+    firing: dict[str, list[StatusAlert]] = {}
     for row in rows:
         if row.kind in _CAUSES:
-            subjects.setdefault(row.kind, []).append(row.subject)
-    if not subjects:
-        return rows
-    disputed = {row.subject for row in rows if row.kind in _NO_MAJORITY_KINDS}
-    refusals = [
-        (row.facts.provider_error, row)
-        for row in rows
-        if row.kind in _EXPLAINED_BY_REFUSAL and row.facts and row.facts.provider_error
-    ]
-    return [
-        row._replace(part_of=cause)
-        if row.part_of is None
-        and (row.kind != "degraded" or row.subject in disputed)
-        and (cause := _refusal_cause(row, refusals) or _find_root_cause(row, subjects, zones))
-        is not None
-        else row
-        for row in rows
-    ]
+            firing.setdefault(row.kind, []).append(row)
+    disputed = {row.subject for row in rows if row.kind in (Kind.UNKNOWN, Kind.DISAGREEMENT)}
+    for i, row in enumerate(rows if firing else ()):
+        if row.part_of is not None or not _may_be_symptom(row, disputed):
+            continue
+        groups = (firing.get(cause.id, ()) for cause in entry_of(row.kind).causes)
+        found = (one for alike in groups for one in alike if _explains(one, len(alike), row, zones))
+        if (cause := next(found, None)) is not None:
+            rows[i] = row._replace(part_of=cause.subject)
+    return rows
 
 
-def _refusal_cause(row: StatusAlert, refusals: Iterable[tuple[str, StatusAlert]]) -> str | None:
-    """Return the subject of the alert that already reports a zone alert's error, or None.
-
-    ``refusals`` has the candidates, each with its error. Their advice is better: for example, dnslb
-    does not retry with rejected credentials, as the zone's alert would claim.
-    """
-    if not row.kind.startswith("zone-") or row.facts is None:
-        return None
-    for error, cause in refusals:
-        # The zone's error may wrap the refusal, e.g. after a partial write.
-        if row.kind in _EXPLAINED_BY_REFUSAL[cause.kind] and error in row.facts.provider_error:
-            return cause.subject
-    return None
-
-
-def _find_root_cause(
-    row: StatusAlert, subjects: Mapping[str, list[str]], zones: Mapping[str, ZoneView]
-) -> str | None:
-    """Return the subject of the alert that explains ``row``, or None."""
-    silent = subjects.get("raft-silent", [])
+def _may_be_symptom(row: StatusAlert, disputed: Container[str]) -> bool:
     match row.kind:
-        case "agent-silent" if row.subject in [*silent, *subjects.get("agent-refused", [])]:
-            return row.subject
-        case "agent-silent":
-            return _single_or_none(subjects.get("no-quorum-of-agents", []))
-        case "unknown" | "disagreement" | "disagreements" | "degraded":
-            causes = ["no-quorum-of-agents", "agent-suspect"]
-            if row.kind in ("disagreement", "degraded"):
-                causes.append(DISAGREEMENTS)
-            found = (_single_or_none(subjects.get(kind, [])) for kind in causes)
-            return next((one for one in found if one is not None), None)
-        case "raft-silent":
-            # Its text and advice assume a leader, and the no-leader alert lists the same member.
-            return _single_or_none(subjects.get("raft-no-leader", []))
-        case "raft-no-reserve":
-            return _single_or_none(silent)
-        case "raft-refused" if row.severity == "info":
-            leaderless = _single_or_none(subjects.get("raft-no-leader", []))
-            return row.subject if row.subject in silent else leaderless
-        case "zone-error" | "zone-errors" | "zone-unknown" | "not-published":
-            # If this instance is fenced out, name that alert as the root cause: the instance has
-            # stopped writing, so it will not retry the zone.
-            return _single_or_none(subjects.get("resigned", [])) or _zone_failure_cause(
-                row, subjects, zones
-            )
-    return None
+        case Kind.DEGRADED:  # Agents explain only the endpoints that lack a majority.
+            return row.subject in disputed
+        case Kind.RAFT_REFUSED:  # As a warning, it quotes a running member's own reason.
+            return row.severity == "info"
+    return row.kind != Kind.FAILOVER_BLOCKED
 
 
-def _single_or_none(subjects: list[str]) -> str | None:
-    return subjects[0] if len(subjects) == 1 else None
-
-
-def _zone_failure_cause(
-    row: StatusAlert, subjects: Mapping[str, list[str]], zones: Mapping[str, ZoneView]
-) -> str | None:
-    """Return the subject of the root cause of a zone's alert, or None.
-
-    In order of preference, that is an invalid zone file, an unreachable DNS server, or a provider
-    with several failing zones.
-    """
-    name = row.subject.partition(" at ")[0]
-    if row.kind == "not-published" and name in subjects.get("broken-zone-file", ()):
-        return name
-    zone = zones.get(name)
-    provider = "" if zone is None else zone.provider
-    silent = f"{DNS_SERVER} ({provider})" if provider else DNS_SERVER
-    if silent in subjects.get("server-silent", ()):
-        return silent
-    failing = provider_alert_subject(provider)
-    is_part = row.kind == "zone-error" and failing in subjects.get(ZONE_ERRORS, ())
-    return failing if is_part else None
+def _explains(
+    cause: StatusAlert, alike: int, row: StatusAlert, zones: Mapping[str, ZoneView]
+) -> bool:
+    """Return whether ``cause``, one of ``alike`` alerts of its kind, concerns what ``row`` does."""
+    entry, zone = entry_of(cause.kind), row.subject.partition(" at ")[0]
+    if entry.by_error:
+        # The zone's error may wrap the refusal, e.g. after a partial write.
+        error = (cause.facts or NO_FACTS).provider_error
+        return bool(error) and error in (row.facts or NO_FACTS).provider_error
+    match entry.scope:
+        case "outage":
+            return False  # `OutageGrouper` knows which outage an alert belongs to.
+        case "zone":
+            return cause.subject == zone
+        case "provider":
+            provider = zones[zone].provider if zone in zones else ""
+            server = f"{DNS_SERVER} ({provider})" if provider else DNS_SERVER
+            return cause.subject in (server, provider_alert_subject(provider))
+        case "host" if entry_of(row.kind).scope == "host":
+            return cause.subject == row.subject
+    return alike == 1
 
 
 def provider_alert_subject(provider: str) -> str:

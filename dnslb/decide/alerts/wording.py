@@ -10,8 +10,9 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from dnslb.api import legacy_text
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.decide import explanations
-from dnslb.decide.alerts.root_causes import DISAGREEMENTS, ZONE_ERRORS, provider_alert_subject
+from dnslb.decide.alerts.root_causes import provider_alert_subject
 from dnslb.decide.held_changes import HeldChange
 from dnslb.decide.votes import SKEW_S_MAX
 from dnslb.decide.zones.failure_backoff import FailureStreak
@@ -40,10 +41,8 @@ from dnslb.model.status import (
     StatusAlert,
 )
 
-SINGLE_NAME_KINDS = frozenset({"cname", "drift", "rival-writer", "would-empty"})
+SINGLE_NAME_KINDS = frozenset({Kind.CNAME, Kind.DRIFT, Kind.RIVAL_WRITER, Kind.WOULD_EMPTY})
 """The alert kinds that explain why the planner leaves one name unchanged."""
-_HEALTH_KINDS = ("all-down", "degraded", "disagreement", "family-down", "unknown")
-"""The alert kinds for load balancers with unhealthy or unknown endpoints."""
 _NO_EXPIRY_WARNING_S = 3600.0
 """An override or pause without an expiry becomes a warning after this many seconds."""
 _NO_EXPIRY_DRAIN_WARNING_S = 7 * 86400.0
@@ -73,7 +72,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         if lb is not None and lb.fault:
             step = "fix the configuration, then run dnslbctl reload"
         text = f"{view.name} cannot fail over, because dnslb has stopped updating it: {view.frozen}"
-        return [StatusAlert.new("critical", "frozen", view.name, text, step)]
+        return [StatusAlert.new("critical", Kind.FROZEN, view.name, text, step)]
     rows = []
     if lb is not None and settings.providers:
         found = find_config_warnings(lb, view.desired, settings.by_name)
@@ -89,23 +88,23 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
             rows.append(StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend))
     if view.state == "down":
         text = f"{view.name} is down: {_describe_all_down(view)}"
-        rows.append(StatusAlert.new("critical", "all-down", view.name, text, next_step))
+        rows.append(StatusAlert.new("critical", Kind.ALL_DOWN, view.name, text, next_step))
     elif view.unserved:
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
     elif view.state == "unknown":
         text = f"{view.name}: {view.sentence}"
         severity: Severity = "info" if view.is_new else "warning"
-        rows.append(StatusAlert.new(severity, "unknown", view.name, text, next_step))
+        rows.append(StatusAlert.new(severity, Kind.UNKNOWN, view.name, text, next_step))
     elif view.state == "degraded":
         text = f"{view.name} is degraded: {view.living} of {view.total} endpoints healthy"
         if isinstance(least := settings.warn_below, float):
             least = share_of(least, view.total)
         severity = "warning" if 0 < view.dead > view.total - least else "info"
-        rows.append(StatusAlert.new(severity, "degraded", view.name, text, next_step))
+        rows.append(StatusAlert.new(severity, Kind.DEGRADED, view.name, text, next_step))
     if view.families_lost:
         family = " and ".join(view.families_lost)
         text = f"{view.name}: all {family} addresses are down, so it has no {family} record in DNS"
-        rows.append(StatusAlert.new("warning", "family-down", view.name, text, next_step))
+        rows.append(StatusAlert.new("warning", Kind.FAMILY_DOWN, view.name, text, next_step))
     if view.awaited:
         shown = explanations.join_limited(view.awaited, 3)
         text = (
@@ -113,14 +112,14 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
             "addresses that were removed from the configuration stay in DNS"
         )
         step = "check that the agents have the same configuration and can reach the new address"
-        rows.append(StatusAlert.new("warning", "awaited", view.name, text, step))
+        rows.append(StatusAlert.new("warning", Kind.AWAITED, view.name, text, step))
     if view.disputed and view.state != "unknown":
         names = explanations.join_limited(view.disputed, 3)
         text = (
             f"{view.name}: the agents disagree on the health of {names} (no majority), so DNS is "
             "unchanged"
         )
-        rows.append(StatusAlert.new("info", "disagreement", view.name, text, next_step))
+        rows.append(StatusAlert.new("info", Kind.DISAGREEMENT, view.name, text, next_step))
     return rows
 
 
@@ -154,7 +153,7 @@ def published_suffix(view: LoadBalancerView) -> str:
 
 def check_detection_alert(name: str, sentence: str, next_step: str) -> StatusAlert:
     """Return the alert for a problem with the auto-detected check of a name."""
-    return StatusAlert.new("warning", "visitors", name, sentence, next_step)
+    return StatusAlert.new("warning", Kind.VISITORS, name, sentence, next_step)
 
 
 def agent_alerts(
@@ -201,16 +200,18 @@ def agent_alerts(
             )
         elif is_anchor_missing:
             step = "check that the anchors are up, and check the agents' network"
-        rows.append(StatusAlert.new(severity, "no-quorum-of-agents", "agents", text, step))
+        rows.append(StatusAlert.new(severity, Kind.NO_QUORUM_OF_AGENTS, "agents", text, step))
     for agent in agents:
         next_step = _agent_next_step(agent, is_anchor_seen=fresh > 0)
         if not agent.fresh and started:
             text = f"agent {agent.sentence}"
             severity = "info" if agent.name in restarting else "warning"
-            rows.append(StatusAlert.new(severity, "agent-silent", agent.name, text, next_step))
+            rows.append(StatusAlert.new(severity, Kind.AGENT_SILENT, agent.name, text, next_step))
         elif agent.suspect:
             rows.append(
-                StatusAlert.new("warning", "agent-suspect", agent.name, agent.sentence, next_step)
+                StatusAlert.new(
+                    "warning", Kind.AGENT_SUSPECT, agent.name, agent.sentence, next_step
+                )
             )
         elif started and _has_no_vote(agent, settings):
             text = f"all health checks of agent {agent.name} are inconclusive"
@@ -218,7 +219,7 @@ def agent_alerts(
             if reason := _unknown_vote_reason(agent):
                 text += f": {reason}"
                 next_step = f"fix the reported problem on the host of agent {agent.name}"
-            rows.append(StatusAlert.new("warning", "agent-suspect", agent.name, text, next_step))
+            rows.append(StatusAlert.new("warning", Kind.AGENT_SUSPECT, agent.name, text, next_step))
     return rows
 
 
@@ -238,7 +239,7 @@ def startup_gate_alerts(
         f"{explanations.join_limited(late, 3) if late else 'the agents'}"
     )
     return [
-        StatusAlert.new("critical", "gate-closed", "agents", f"failover is blocked: {why}", step)
+        StatusAlert.new("critical", Kind.GATE_CLOSED, "agents", f"failover is blocked: {why}", step)
     ]
 
 
@@ -301,13 +302,13 @@ def overflow_alert(last: StatusAlert, more: int) -> StatusAlert:
     text = f"{more} more {last.kind} alerts are not shown, including the one for {last.subject}"
     if more == 1:
         text = f"1 more {last.kind} alert, for {last.subject}, is not shown"
-    step = "resolve the listed alerts to see the rest"
-    if last.kind.startswith("held-") or last.kind == "dropped":
+    entry, step = entry_of(last.kind), "resolve the listed alerts to see the rest"
+    if entry.event == "held" or entry.scope == "change":
         step = "run dnslbctl changes to list them all"
-    elif last.kind in _HEALTH_KINDS:
+    elif entry.topic == "health":
         step = "run dnslbctl endpoints --sort state to list them all"
     facts = AlertFacts(causes=last.facts.causes if last.facts else ())
-    return StatusAlert.new(last.severity, last.kind, MORE, text, step, facts)
+    return last._replace(subject=MORE, sentence=text, next=step, part_of=None, facts=facts)
 
 
 def disagreements_alert(names: int) -> StatusAlert:
@@ -316,7 +317,7 @@ def disagreements_alert(names: int) -> StatusAlert:
         f"the agents disagree on the health of endpoints in {names} load balancers (no majority), "
         "so those endpoints' records are unchanged"
     )
-    return StatusAlert.new("info", DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
+    return StatusAlert.new("info", Kind.DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
 
 
 def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> list[StatusAlert]:
@@ -335,7 +336,7 @@ def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> l
                 f"{_describe_effect(change)}"
             )
             step = f"to apply it after all, run {legacy_text.approve_step([id_])}"
-            rows.append(StatusAlert.new("info", "dropped", id_, text, step, facts))
+            rows.append(StatusAlert.new("info", Kind.DROPPED, id_, text, step, facts))
             continue
         if question.kind == "return":
             for address in question.addresses:
@@ -355,13 +356,15 @@ def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> l
                 f"add explicit records for anything that still needs the wildcard, then run {step}"
             )
         rows.append(
-            StatusAlert.new(severity, f"held-{question.kind}", id_, change.reason, step, facts)
+            StatusAlert.new(
+                severity, Kind(f"held-{question.kind}"), id_, change.reason, step, facts
+            )
         )
     for subject, addresses in returning.items():
         text = f"{subject}: {explanations.describe_pending_failback(sorted(addresses))}"
         step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to reject it")
         facts = AlertFacts(held=(subject,))
-        rows.append(StatusAlert.new("warning", "held-return", subject, text, step, facts))
+        rows.append(StatusAlert.new("warning", Kind.HELD_RETURN, subject, text, step, facts))
     return rows
 
 
@@ -384,15 +387,15 @@ def site_alerts(sites: Iterable[SiteView]) -> list[StatusAlert]:
         if counts.dead == counts.total:
             text = f"site {name} is down: none of its addresses is healthy, which affects {where}"
             step = "check the site, and the network path from the agents to it"
-            rows.append(StatusAlert.new("warning", "site-down", name, text, step))
+            rows.append(StatusAlert.new("warning", Kind.SITE_DOWN, name, text, step))
         elif override is not None:
             text = f"site {name} is {explanations.describe_override(override)}"
             step = f"dnslbctl clear {override.endpoint}"
-            rows.append(StatusAlert.new("info", "site-overridden", name, text, step))
+            rows.append(StatusAlert.new("info", Kind.SITE_OVERRIDDEN, name, text, step))
         elif counts.dead:
             text = f"site {name} is degraded: {counts.dead} of {counts.total} addresses down"
             step = f"dnslbctl endpoints --site {name} --state down"
-            rows.append(StatusAlert.new("info", "site-degraded", name, text, step))
+            rows.append(StatusAlert.new("info", Kind.SITE_DEGRADED, name, text, step))
     return rows
 
 
@@ -421,7 +424,9 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
         # The readiness check words the same refusal differently. Its wording links the two alerts.
         facts = facts._replace(provider_error=blocker.cause)
-    return [StatusAlert.new(_severity([trouble], now), "zone-error", zone.name, text, step, facts)]
+    return [
+        StatusAlert.new(_severity([trouble], now), Kind.ZONE_ERROR, zone.name, text, step, facts)
+    ]
 
 
 def _retry_step(trouble: FailureStreak, *, shows_count: bool = False) -> str:
@@ -465,7 +470,7 @@ def provider_failure_alerts(
             rows.append(
                 StatusAlert.new(
                     severity,
-                    ZONE_ERRORS,
+                    Kind.ZONE_ERRORS,
                     provider_alert_subject(provider),
                     text,
                     _retry_step(oldest),
@@ -494,7 +499,7 @@ def propagation_alerts(
     rows = [
         StatusAlert.new(
             "warning" if lag.is_fault else "info",
-            "not-published",
+            Kind.NOT_PUBLISHED,
             f"{zone.name} at {lag.server}",
             explanations.describe_lag(zone.name, lag),
             explanations.lag_next_step(lag, provider),
@@ -511,7 +516,7 @@ def propagation_alerts(
             "list the name servers to query in verify-servers, or set it to off to disable "
             "verification"
         )
-        rows.append(StatusAlert.new("info", "not-verified", zone.name, text, step))
+        rows.append(StatusAlert.new("info", Kind.NOT_VERIFIED, zone.name, text, step))
     return rows
 
 
@@ -520,7 +525,7 @@ def missing_zone_alert(name: str, provider: ProviderSettings) -> StatusAlert:
     asked = f"provider {provider.name}" if provider.name else "the provider"
     return StatusAlert.new(
         "critical",
-        "no-zone",
+        Kind.NO_ZONE,
         name,
         f"{name} is not published: {asked} has no zone for it",
         explanations.missing_zone_next_step(name, provider.kind),
@@ -543,7 +548,7 @@ def zone_lookup_alerts(
             f"lookup{where} failed: {error}"
         )
         step, facts = _retry_step(troubles[names[0]]), _facts_of(troubles[names[0]])
-        rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, step, facts))
+        rows.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, step, facts))
     return rows
 
 
@@ -587,7 +592,7 @@ def released_name_alerts(
                 "to cancel the deletion (for example, if the zone no longer exists), run dnslbctl "
                 f"release {name}"
             )
-        rows.append(StatusAlert.new("warning", "released", name, text, step))
+        rows.append(StatusAlert.new("warning", Kind.RELEASED, name, text, step))
     return rows
 
 
@@ -642,7 +647,7 @@ def override_and_pause_alerts(
         endless = pause.expires_wall is None and now.wall >= _warning_time_wall(pause)
         severity: Severity = "warning" if endless else "info"
         step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
-        rows.append(StatusAlert.new(severity, "paused", where, text, step))
+        rows.append(StatusAlert.new(severity, Kind.PAUSED, where, text, step))
     for override in operator.overrides.values():
         warning_wall = _warning_time_wall(override)
         # A short override gets no warning, not even between its expiry and its removal.
@@ -654,10 +659,10 @@ def override_and_pause_alerts(
         only = f" --lb {facts.name}" if facts.name else ""
         subject = shlex.quote(override.endpoint)
         if override.expires_wall is None:
-            kind, text = f"endless-{override.kind}", f"{text}; this override has no expiry"
+            kind, text = Kind(f"endless-{override.kind}"), f"{text}; this override has no expiry"
             step = f"dnslbctl{only} clear {subject}"
         else:
-            kind, text = f"ending-{override.kind}", f"{text}; this override expires soon"
+            kind, text = Kind(f"ending-{override.kind}"), f"{text}; this override expires soon"
             step = (
                 f"to extend the override, run dnslbctl{only} {override.kind} {subject} "
                 "--reason TEXT --for 1h"
@@ -695,7 +700,7 @@ def read_only_alerts(settings: Settings) -> list[StatusAlert]:
     if settings.providers and settings.dry_run:
         text = "dry run: changes are shown but not written to DNS"
         step = "restart without --dry-run to write to DNS"
-        return [StatusAlert.new("info", "dry-run", "dnslb", text, step)]
+        return [StatusAlert.new("info", Kind.DRY_RUN, "dnslb", text, step)]
     return []
 
 
@@ -703,7 +708,7 @@ def fenced_out_alert(why: str) -> StatusAlert:
     """Return the alert for an instance that stopped writing because it was fenced out."""
     return StatusAlert.new(
         "critical",
-        "resigned",
+        Kind.RESIGNED,
         "dnslb",
         f"this instance was fenced out and has stopped writing to DNS: {why}",
         "stop either this instance or the other writer. If the other writer is permanently "
@@ -715,7 +720,7 @@ def state_store_alert(sentence: str) -> StatusAlert:
     """Return the alert for a state store that cannot be written."""
     return StatusAlert.new(
         "critical",
-        "state-store",
+        Kind.STATE_STORE,
         "state",
         f"cannot save state, so DNS updates are blocked: {sentence}",
         explanations.STORE_NEXT_STEP,
@@ -729,7 +734,7 @@ def drift_alert(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> S
     """Return the alert for an external change that is left in place (``drift = report``)."""
     return StatusAlert.new(
         "warning",
-        "drift",
+        Kind.DRIFT,
         str(key),
         f"{key} was changed outside dnslb{explanations.describe_external_edit(there, wanted)}. "
         f"It should be {explanations.join_limited(wanted)}, but dnslb does not restore it "
@@ -756,7 +761,7 @@ def competing_writer_alert(key: RRsetKey, pause: Pause | None, *, dry_run: bool)
         )
     return StatusAlert.new(
         "warning",
-        "rival-writer",
+        Kind.RIVAL_WRITER,
         str(key),
         f"another writer keeps changing {key}; dnslb {how}",
         f"find and stop the other writer, then {then}; if both must keep running, remove the "
@@ -768,7 +773,7 @@ def would_empty_alert(key: RRsetKey) -> StatusAlert:
     """Return the alert for a change that is skipped because it would leave no address."""
     return StatusAlert.new(
         "warning",
-        "would-empty",
+        Kind.WOULD_EMPTY,
         str(key),
         f"dnslb did not update {key}, because that would leave the name without any address",
         f"dnslbctl why {key.name}",
@@ -779,7 +784,7 @@ def unsafe_plan_alert(zone: str, why: PlanRefused) -> StatusAlert:
     """Return the alert for a plan that failed its final safety check, which indicates a bug."""
     return StatusAlert.new(
         "warning",
-        "plan-refused",
+        Kind.PLAN_REFUSED,
         zone,
         f"the DNS update was not sent because it failed an internal safety check: {why}",
         "run dnslbctl reload to retry, and report this as a bug in dnslb",
@@ -790,7 +795,7 @@ def not_deleted_alert(key: RRsetKey, existing: RRset) -> StatusAlert:
     """Return the alert for a released RRset that is not deleted because it was changed."""
     return StatusAlert.new(
         "warning",
-        "drift",
+        Kind.DRIFT,
         str(key),
         f"{key} was not deleted despite your request, because it was changed outside dnslb and "
         f"now contains {explanations.join_limited(existing.values)}",

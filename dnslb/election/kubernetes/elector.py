@@ -14,6 +14,7 @@ from typing import Protocol
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.election.interfaces import DnsWriters, EventRecorder
 from dnslb.election.kubernetes.api_codec import KubernetesObject, KubernetesObjects, ObjectKind
 from dnslb.election.kubernetes.error_advice import next_step
@@ -73,7 +74,12 @@ CLAIM_S_MIN = 5.0
 """The minimum timeout for claiming the state. The Lease keeps being renewed meanwhile."""
 QUIESCE_S_MAX = 2.5
 RELEASE_S_MAX = 1.2
-CALLS, WATCH, STATE, STUCK = "kubernetes", "kubernetes-watch", "lease-state", "lease-stuck"
+CALLS, WATCH, STATE, STUCK = (
+    Kind.KUBERNETES,
+    Kind.KUBERNETES_WATCH,
+    Kind.LEASE_STATE,
+    Kind.LEASE_STUCK,
+)
 FAILURES_BEFORE_ALERT = 2
 """The number of consecutive failed API calls that raises an alert."""
 

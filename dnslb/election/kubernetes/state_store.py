@@ -26,6 +26,7 @@ from typing import Literal
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.election.interfaces import EventRecorder, NewestEpoch
 from dnslb.election.kubernetes.api_codec import (
     KubernetesObject,
@@ -80,7 +81,7 @@ HAND_OVER_AFTER_S = 10.0
 """How long the holder retries failing updates of an intact ConfigMap before it steps down."""
 LOST_ALERT_S = 3600.0
 """How long the lost-state alert stays active; dnslb cannot detect when it has been handled."""
-NOTICE, LOST = "kubernetes-state", "kubernetes-state-lost"
+NOTICE, LOST = Kind.KUBERNETES_STATE, Kind.KUBERNETES_STATE_LOST
 _DNS_NOT_UPDATED = "DNS is not updated"
 _RETRY_BACKOFF = Backoff(first_s=0.5, max_s=30.0)
 

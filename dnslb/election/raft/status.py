@@ -13,6 +13,7 @@ from itertools import combinations
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft import alert_text, shared_alerts
 from dnslb.election.raft.admin import MembershipChanges
@@ -270,7 +271,7 @@ _NEW_LEADER_SETTLE_S = 5.0
 """How long a new leader's alerts are hidden if they are about agents, whose first reports are still
 on their way to it, or if they date from an earlier term.
 """
-_AGENT_KINDS = ("no-quorum-of-agents", "agent-silent")
+_AGENT_KINDS = (Kind.NO_QUORUM_OF_AGENTS, Kind.AGENT_SILENT)
 SILENT_S = 10.0
 REFUSED_S = 15.0
 TERMS_S = 30.0
@@ -284,9 +285,15 @@ RESERVE_S = 7.0
 This is longer than a member takes to restart.
 """
 WAITING, LEADERLESS, SILENT, REFUSED, DIGEST, ADDRESS, REMOVED, RESERVE, COPY, UNSTEADY = (
-    *("raft-waiting", "raft-no-leader", "raft-silent", "raft-refused"),
-    *("config-differs", "raft-address", "raft-removed", "raft-no-reserve", "raft-copy"),
-    "raft-slow",
+    *(Kind.RAFT_WAITING, Kind.RAFT_NO_LEADER, Kind.RAFT_SILENT, Kind.RAFT_REFUSED),
+    *(
+        Kind.CONFIG_DIFFERS,
+        Kind.RAFT_ADDRESS,
+        Kind.RAFT_REMOVED,
+        Kind.RAFT_NO_RESERVE,
+        Kind.RAFT_COPY,
+    ),
+    Kind.RAFT_SLOW,
 )
 _AlertsByKey = dict[tuple[str, str], AlertText]
 """Alerts, keyed by kind and subject."""
@@ -377,7 +384,7 @@ class ClusterStatus:
         self._no_tolerance_alert: AlertText | None = None
         self._firing_subjects: dict[str, set[str]] = {}
         # The kinds of alert that can be evaluated only over a connection to their subject.
-        self._peer_kinds = {DIGEST, REFUSED}
+        self._peer_kinds: set[str] = {DIGEST, REFUSED}
         # For each unreachable member, the alert that was last shown about it.
         self._unreachable: dict[str, AlertText] = {}
         # The digest of this member's dnslb configuration; a reload may change it.

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.errors import ProviderError, ProviderTemporary
 from dnslb.model.status import AlertFacts, Severity
 from dnslb.net.clock import Clock
@@ -103,7 +104,7 @@ def _parse_expiry(answer: AutoDnsResponse) -> PasswordExpiry:
     return PasswordExpiry(wall, user.get("passwordExpired") is True)
 
 
-REJECTED, PASSWORD, SUBJECT = "credentials-rejected", "password-expiry", "autodns"
+REJECTED, PASSWORD, SUBJECT = Kind.CREDENTIALS_REJECTED, Kind.PASSWORD_EXPIRY, "autodns"
 FIRST_CHECK_S = 60.0
 CHECK_INTERVAL_S = 86_400.0
 CHECK_RETRY_S = 3600.0

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.errors import (
     InvalidValue,
     OutcomeUnknown,
@@ -123,7 +124,7 @@ def _zone_of(envelope: Mapping[str, object]) -> str:
 
 log = logging.getLogger(__name__)
 
-REFUSED = "bulk-refused"
+REFUSED = Kind.BULK_REFUSED
 ZONES_FIRST, ZONES_MIN, ZONES_MAX = 10, 2, 100
 CHANGES_MAX = 1000
 BATCH_S = WRITE_S_MAX * 0.4

@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.errors import ProviderError
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
@@ -339,7 +340,7 @@ def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, li
     return found
 
 
-KIND = "broken-zone-file"
+KIND = Kind.BROKEN_ZONE_FILE
 ROWS_MAX = 20
 LOOK_S = 1.0
 PAUSE_S_MAX = 20.0

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.errors import ConfigError
 from dnslb.net.backoff import Backoff
 from dnslb.net.subprocesses import run_command
@@ -82,7 +83,7 @@ FAILURES_MAX = 3
 """After this many failed reloads, the remaining zones wait for the next retry, because a reload
 command that fails for one zone usually fails for all.
 """
-KIND = "reload-failed"
+KIND = Kind.RELOAD_FAILED
 _AGAIN = Backoff(first_s=1.0, max_s=30.0, jitter=0.2)
 
 

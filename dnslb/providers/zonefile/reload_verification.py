@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.model.records import Change, Plan, Rollback, RRsetKey, ServerSerial, is_newer_serial
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
@@ -28,7 +29,7 @@ LOAD_BYTES_PER_S = 1 << 20
 
 A server is allowed `LOAD_S_MAX` plus the time that the file takes at this speed.
 """
-KIND = "not-loaded"
+KIND = Kind.NOT_LOADED
 ALERT_S_MAX = 600.0
 _AGAIN = Backoff(first_s=0.02, max_s=1.0, jitter=0.2)
 
@@ -178,7 +179,7 @@ It is longer than `OURS_S`, because the operator may reload the zone later.
 LOOK_S = 5.0
 AGAIN_S = 15.0
 AT_ONCE_MAX = 8
-NOT_LOADED = "old-zone-served"
+NOT_LOADED = Kind.OLD_ZONE_SERVED
 
 
 class _Due(NamedTuple):

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.model.records import is_newer_serial
 from dnslb.net.clock import Clock
 from dnslb.net.file_io_timeouts import read_file
@@ -157,7 +158,7 @@ class ZoneVersionStore:
             log.warning("cannot write %s: %s", self._path, e.strerror)
 
 
-KIND = "serial-not-raised"
+KIND = Kind.SERIAL_NOT_RAISED
 LOOK_S = 5.0
 GRACE_S = 12.0
 """How long to wait before alerting that a zone file changed without a higher serial. dnslb's next

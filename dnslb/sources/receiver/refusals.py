@@ -10,11 +10,12 @@ from dataclasses import dataclass
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 
-AGENT_REFUSED = "agent-refused"
+AGENT_REFUSED = Kind.AGENT_REFUSED
 TOLD_S = 75.0
 """How long an alert lasts after the last rejection. Agents of all releases retry within 30 s."""
 LOOK_S = 5.0

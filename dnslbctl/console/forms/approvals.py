@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from dnslb.api import messages
+from dnslb.api.alert_kinds import Kind
 from dnslbctl.console.forms.base import (
     Field,
     FormEvaluation,
@@ -23,7 +24,7 @@ from dnslbctl.output import Line, count, sanitize
 from dnslbctl.pages.changes import difference_lines, record_heading
 from dnslbctl.viewmodel import ViewModel
 
-RETURN = "held-return"
+RETURN = Kind.HELD_RETURN
 """The kind of alert for recovered addresses that need approval to be published again."""
 APPROVED_MAX = 100
 """The maximum number of change ids in one command."""

@@ -1,0 +1,57 @@
+"""The shape of one entry in the catalogue of alerts, `dnslb.api.alert_kinds`."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+Severity = Literal["critical", "warning", "info"]
+Scope = Literal[
+    "name", "change", "override", "outage", "site", "zone", "provider", "host", "all", "other"
+]
+"""What an alert is about, which its subject identifies.
+
+A "name" is a load balancer or one of its RRsets, a "change" is a held change, and a "host" is an
+agent or a member. With "all", the alert concerns the whole instance or cluster.
+"""
+Steps = Literal[
+    "diagnose",
+    "restart-member",
+    "restart-agent",
+    "diagnose-agent",
+    "start-dns-server",
+    "diagnose-name-server",
+    "renew-certificate",
+    "compare-configuration",
+]
+
+
+class Entry(NamedTuple):
+    """Everything that is true of all alerts of one kind."""
+
+    id: str
+    """The kind as JSON, metrics and logs spell it. It never changes."""
+    title: str
+    severities: tuple[Severity, ...]
+    scope: Scope
+    meaning: str
+    """What the alert means, in Markdown, for the reference page."""
+    action: str
+    """What to do, in Markdown. Each alert also has its own, more specific next step."""
+    causes: tuple[Entry, ...] = ()
+    """The kinds that this one can be a consequence of, in order of preference."""
+    stops_failover: bool = False
+    """Whether a server that fails now might stay in DNS because of this problem."""
+    by_error: bool = False
+    """Whether the alert explains others only if they quote the same provider error."""
+    topic: str = ""
+    """Shared by the kinds that report different states of the same thing."""
+    event: str = ""
+    """The event that is logged only at debug level, because this alert reports the same thing."""
+    notice: Literal["brief", "full", "summary"] = "brief"
+    """How `dnslbctl status` shows it at severity info; with "summary", another row covers it."""
+    command: Literal["", "approve", "clear", "drain", "release", "resume", "sync"] = ""
+    """The `dnslbctl` command whose form the console offers for it."""
+    steps: Steps = "diagnose"
+    """The shell commands that the console suggests for it."""
+    is_shared: bool = False
+    """Whether it applies to every member, although the daemon of only one raises it."""
