@@ -371,6 +371,8 @@ class HttpApi:
             found = found._replace(kind="throttled")
         elif found.kind is None and answer.status in DENIED:
             found = found._replace(kind="denied")
+        if found.kind == "conflict":
+            return found  # The advice for its status, such as a wrong URL for 404, does not apply.
         return found._replace(advice=found.advice or advice.get(answer.status, ""))
 
     def _status_error(

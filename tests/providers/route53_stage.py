@@ -35,6 +35,7 @@ class Route53Bench:
         self.aws = aws
         self.zone_id = aws.add_zone(ZONE)
         aws.add_zone(INNER_ZONE)
+        aws.put(INNER_ZONE, "NS", 300, ["ns-2048.awsdns-64.com."])
         for one in RECORDS:
             aws.put(*one.key, one.ttl, one.values)
         aws.put(ALIAS, "CNAME", 300, [ALIAS_TARGET])

@@ -375,3 +375,64 @@ async def test_token_is_in_no_dump_or_error(bench: CloudflareBench, api: Cloudfl
         await bench.read()
     assert len(lines) == 2
     assert SECRET not in f"{raised.value} {lines}"
+
+
+async def test_stale_zone_id_affects_only_its_own_zone(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    bench.restart(zone_ids={"example.net": "c" * 32, ZONE: ZONE_ID})
+    assert await bench.provider.find_zone(WWW) == ZONE
+    await bench.publish(WWW, ONE)
+    assert list(api.at(WWW)) == [ONE]
+    with pytest.raises(ProviderRefusal, match="HTTP 403"):
+        await bench.provider.find_zone("www.example.net")
+
+
+async def test_zone_with_a_new_id_is_found_after_one_denied_request(
+    bench: CloudflareBench, api: Cloudflare, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dnslb.providers.hosted.zone_choice.DENIED_AGE_S_MAX", 0.0)
+    api.zones[0]["id"] = "c" * 32
+    await bench.provider.find_zone(WWW)
+    api.zones[0]["id"] = ZONE_ID
+    with pytest.raises(ProviderRefusal, match="HTTP 403"):
+        await bench.read()
+    assert (await bench.read()).marker == TOKEN
+
+
+@pytest.mark.parametrize(("status", "expected"), [("active", f"sub.{ZONE}"), ("pending", ZONE)])
+async def test_subzone_is_chosen_only_if_it_is_active(
+    bench: CloudflareBench, api: Cloudflare, status: str, expected: str
+) -> None:
+    api.zones[1]["status"] = status
+    assert await bench.provider.find_zone(f"www.sub.{ZONE}") == expected
+
+
+async def test_missing_record_is_a_conflict_and_not_a_wrong_url(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.put(WWW, "A", 60, (ONE, TWO))
+    api.before_write = lambda: api.put(WWW, "A", 60, (THREE,))
+    with pytest.raises(ProviderConflict) as raised:
+        await change(bench, rrset(WWW, ONE))
+    assert "cloudflare-url" not in f"{raised.value} {raised.value.__cause__}"
+
+
+async def test_collision_with_an_unlisted_record_is_a_refusal(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    """A refusal is isolated, whereas a repeated conflict would delay the whole zone."""
+    await bench.publish(WWW, ONE)
+    api.faults.append(Fault("POST", "", error(400, 81053, "A record with that host exists.")))
+    with pytest.raises(ProviderRefusal, match="81053"):
+        await bench.publish(WWW, ONE, TWO)
+
+
+async def test_address_is_restored_proxied_and_without_tags_if_they_are_refused(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.add(WWW, ONE, proxied=True)
+    api.tags_max = 0
+    remembered = ((TWO, json.dumps({"comment": "second", "tags": ["site:b"]})),)
+    await change(bench, rrset(WWW, ONE, TWO, ttl=300), attributes=remembered)
+    assert api.at(WWW, "proxied", "comment", "tags")[TWO] == (True, "second", [])

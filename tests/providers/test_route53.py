@@ -180,6 +180,7 @@ async def test_special_record_set_blocks_only_its_name(
 
 async def test_ambiguous_zone_is_refused_until_its_id_is_configured(bench: Route53Bench) -> None:
     private = bench.aws.add_zone(ZONE, private=True)
+    bench.aws.put(MARKER, "TXT", 0, ())
     with pytest.raises(ProviderRefusal, match=rf"{private} \(private\).*route53-zones"):
         await bench.provider.read(ZONE, NAMES)
     bench.aws.denied = {"ListHostedZones"}
@@ -392,6 +393,12 @@ async def test_missing_credentials_are_explained_without_a_call(
         ("route53.amazonaws.com", "us-east-1"),
         ("route53.amazonaws.com.cn", "cn-northwest-1"),
         ("route53.us-gov.amazonaws.com", "us-gov-west-1"),
+        ("route53.amazonaws.eu", "eusc-de-east-1"),
+        ("route53.us-gov.api.aws", "us-gov-west-1"),
+        ("route53.global.api.aws", "us-east-1"),
+        ("route53.global.api.amazonwebservices.com.cn", "cn-northwest-1"),
+        ("vpce-1.route53.vpce.amazonaws.com.cn", "cn-northwest-1"),
+        ("proxy.example.org", "us-east-1"),
     ],
 )
 async def test_signing_region_follows_the_partition(

@@ -18,6 +18,8 @@ from dnslb.providers.http_api import DENIED, Diagnosis, JsonApi, is_denied
 RECORDS_PER_PAGE, ZONES_PER_PAGE = 5000, 50
 _CONFLICT_CODES = frozenset({81044, 81053, 81054, 81057, 81058})
 """The error codes for a record that no longer exists, or that collides with an existing one."""
+TAGS_REFUSED = "9300"
+"""The error code for a record with more tags than the zone's plan allows."""
 _MALFORMED_TOKEN = frozenset({6003, 9106, 10001})
 """The error codes with which HTTP status 400 reports that the token is not recognized."""
 
@@ -81,6 +83,8 @@ class _Page(_Response[T]):
 class _Error(msgspec.Struct):
     code: int
     message: str
+    error_chain: tuple[_Error, ...] | None = None
+    """The specific causes of a general error, such as 1004, "DNS Validation Error"."""
 
 
 class _Failure(msgspec.Struct):
@@ -93,7 +97,9 @@ def diagnose(response: ClientResponse) -> Diagnosis:
         first = msgspec.json.decode(response.body, type=_Failure).errors[0]
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, IndexError):
         return Diagnosis()
-    found = Diagnosis(code=str(first.code), detail=f"error {first.code}: {first.message}")
+    causes = (first, *(first.error_chain or ())[:1])
+    detail = ", ".join(f"error {one.code}: {one.message}" for one in causes)
+    found = Diagnosis(code=str(causes[-1].code), detail=detail)
     if first.code in _MALFORMED_TOKEN:
         advice = "set cloudflare-token to an API token; the Global API Key does not work"
         return found._replace(kind="denied", advice=advice)

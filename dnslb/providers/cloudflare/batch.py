@@ -36,6 +36,13 @@ class Operations:
     def body(self) -> dict[str, list[Fields]]:
         return {step: operations for step, operations in vars(self).items() if operations}
 
+    def drop_tags(self) -> list[str]:
+        """Remove the tags from all operations, and return the names that had any."""
+        tagged = [one for one in (*self.patches, *self.posts) if one.get("tags")]
+        for one in tagged:
+            one["tags"] = []
+        return sorted({one["name"] for one in tagged})
+
 
 def to_service_record(record: Record, *, is_proxied: bool) -> ServiceRecord:
     """Convert ``record``; ``is_proxied`` says whether any record of its name is proxied."""

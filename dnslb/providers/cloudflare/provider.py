@@ -5,11 +5,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from math import inf
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.cname import MANAGED_RTYPES
-from dnslb.model.names import marker_name
+from dnslb.model.names import is_within, marker_name
 from dnslb.model.rate_limit import RateLimit
 from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import RRsetKey, ZoneReading
@@ -18,13 +19,14 @@ from dnslb.net.file_io_timeouts import SecretFile
 from dnslb.providers import http_api
 from dnslb.providers.call_budget import CallBudget
 from dnslb.providers.cloudflare import batch as batches
-from dnslb.providers.cloudflare.api import CloudflareApi, Record, Zone, diagnose
+from dnslb.providers.cloudflare.api import TAGS_REFUSED, CloudflareApi, Record, Zone, diagnose
 from dnslb.providers.generic_provider import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX, AsyncCache
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
+from dnslb.providers.hosted.zone_choice import CacheByKey, Candidate, refreshing_zone, unless_denied
 from dnslb.providers.http_dump import Dump
 from dnslb.providers.readiness_trial import block_names
-from dnslb.providers.service_zone import RRsetEdit
+from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
 
 log = logging.getLogger(__name__)
 
@@ -77,13 +79,18 @@ class CloudflareService:
             )
         )
         self.zones: AsyncCache[Mapping[str, Sequence[Zone]]] = AsyncCache(self._list_zones)
-        """The candidates for each zone name; several accounts can have zones of one name."""
+        """The candidates for each zone name; several accounts can have zones of one name.
+
+        With ``zone_ids`` it has only the names; see `zones_named`.
+        """
         self._zone_ids = zone_ids
+        self._configured = CacheByKey[Zone]()
+        self._recent = CacheByKey[Listing | None]()
         self._pages: dict[str, int] = {}
 
     async def _list_zones(self) -> Mapping[str, Sequence[Zone]]:
         if self._zone_ids:
-            return {name: [await self.api.zone(name, id_)] for name, id_ in self._zone_ids.items()}
+            return dict.fromkeys(self._zone_ids, ())
         found: dict[str, list[Zone]] = {}
         for zone in await self.api.zones():
             found.setdefault(zone.name, []).append(zone)
@@ -94,10 +101,38 @@ class CloudflareService:
             )
         return {n: [z for z in same if z.status == "active"] or same for n, same in found.items()}
 
+    async def zones_named(self, name: str, age_s_max: float = inf) -> Sequence[Zone]:
+        """Return the zones named ``name``. Each configured id is looked up by itself."""
+        if (zone_id := self._zone_ids.get(name)) is None:
+            return (await self.zones.get(age_s_max)).get(name, ())
+        return [await self._configured.get(name, age_s_max, partial(self.api.zone, name, zone_id))]
+
+    async def candidates(self, name: str) -> list[Candidate]:
+        """Return the zones that could hold ``name``; of configured ones, only the longest match.
+
+        Cloudflare activates a zone once it is delegated.
+        """
+        around = sorted((z for z in await self.zones.get(inf) if is_within(name, z)), key=len)
+        return [
+            Candidate(one.name, one.id, is_undelegated=one.status != "active")
+            for zone in (around[-1:] if self._zone_ids else around)
+            for one in await self.zones_named(zone)
+        ]
+
+    async def records_to_choose(self, zone: Candidate) -> Sequence[ServiceRecord]:
+        """Return the zone's records as recently read; none if access is denied."""
+
+        async def load() -> Listing | None:
+            found = await unless_denied(self.api.records(Zone(zone.id, zone.name), {}))
+            return found and _listing(*found)
+
+        listing = await self._recent.get(zone.id, ZONE_MISS_AGE_S_MAX, load)
+        return listing.records if listing else ()
+
     async def zone(self, name: str, age_s_max: float = inf) -> Zone:
         """Return the zone ``name``, or raise `ProviderRefusal` if dnslb cannot update it."""
-        found = (await self.zones.get(age_s_max)).get(name)
-        found = found or (await self.zones.get(ZONE_MISS_AGE_S_MAX)).get(name)
+        found = await self.zones_named(name, age_s_max)
+        found = found or await self.zones_named(name, ZONE_MISS_AGE_S_MAX)
         if not found:
             raise ProviderRefusal(
                 f"Cloudflare lists no zone {name} for this token, so dnslb cannot update it; check "
@@ -119,8 +154,12 @@ class CloudflareService:
         await self.zone(zone)
         return self._pages.get(zone, 1)
 
+    async def _records(self, zone: Zone, filters: Mapping[str, str]) -> tuple[list[Record], int]:
+        async with refreshing_zone(partial(self.zones_named, zone.name)):
+            return await self.api.records(zone, filters)
+
     async def read_zone(self, zone: str) -> Listing:
-        records, self._pages[zone] = await self.api.records(await self.zone(zone), {})
+        records, self._pages[zone] = await self._records(await self.zone(zone), {})
         return _listing(records, self._pages[zone])
 
     async def read_name(self, zone: str, name: str) -> Listing:
@@ -129,12 +168,12 @@ class CloudflareService:
         calls = 0
         if name != marker:
             either = {"match": "any", "name.exact": name, "name.startswith": marker}
-            records, calls = await self.api.records(found, either)
+            records, calls = await self._records(found, either)
             by_name = {one: [r for r in records if r.name == one] for one in by_name}
         # Cloudflare does not document that "match" combines two name filters, so only a query with
         # a single filter proves that a name has no records.
         for missing in [one for one, records in by_name.items() if not records]:
-            by_name[missing], more = await self.api.records(found, {"name.exact": missing})
+            by_name[missing], more = await self._records(found, {"name.exact": missing})
             calls += more
         return _listing([record for records in by_name.values() for record in records], calls)
 
@@ -152,7 +191,8 @@ class CloudflareService:
         for operations in (early, main) if early.body() else (main,):
             operations.patches += (batches.patch_of(batches.api_record(r)) for r in batch.condition)
             try:
-                await self.api.batch(zone, operations.body())
+                async with refreshing_zone(partial(self.zones_named, zone.name)):
+                    await self._apply(zone, operations)
             except ProviderError as error:
                 if operations is early or not early.body():
                     raise
@@ -161,6 +201,17 @@ class CloudflareService:
                     "again, because Cloudflare confirmed only the first of its two batches: "
                     f"{error}"
                 ) from error
+
+    async def _apply(self, zone: Zone, operations: batches.Operations) -> None:
+        """Send one batch, and again without tags if the zone's plan no longer allows them."""
+        try:
+            await self.api.batch(zone, operations.body())
+        except ProviderRefusal as refusal:
+            names = http_api.error_code_of(refusal) == TAGS_REFUSED and operations.drop_tags()
+            if not names:
+                raise
+            log.warning("writing the records of %s without tags: %s", ", ".join(names), refusal)
+            await self.api.batch(zone, operations.body())
 
     async def _operations(
         self, zone: Zone, batch: Batch
@@ -239,6 +290,13 @@ class CloudflareProvider(HostedProvider):
         super().__init__(service, owner_id, LIMIT, ttl_min=batches.TTL_S_MIN, clock=clock)
         self._cloudflare = service
 
+    async def find_zone(self, name: str) -> str | None:
+        if await super().find_zone(name) is None:
+            return None
+        zones = await self._cloudflare.candidates(name)
+        chosen = await self._chooser.choose(name, zones, self._cloudflare.records_to_choose)
+        return chosen[0].name
+
     async def read(
         self,
         zone: str,
@@ -251,6 +309,7 @@ class CloudflareProvider(HostedProvider):
 
         For a proxied name, DNS queries would not reveal that the zone is inactive.
         """
+        self._chooser.note_managed(zone, names)
         reading = await super().read(zone, names, scan=scan, configured=configured)
         found = await self._cloudflare.zone(zone)
         try:

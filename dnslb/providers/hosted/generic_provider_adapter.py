@@ -25,7 +25,7 @@ from dnslb.model.names import marker_name
 from dnslb.net.watchable import Watchable
 from dnslb.providers.hosted.api import Batch, HostedApi
 from dnslb.providers.hosted.reader import HostedReader
-from dnslb.providers.http_api import is_denied
+from dnslb.providers.http_api import http_status_of, is_denied
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 log = logging.getLogger("dnslb.providers.hosted.session")  # JSON logs show this name
@@ -174,27 +174,33 @@ class HostedSession:
                 await self._service.zone(zone).send(Batch(zone, contents, some, condition))
             except ProviderError as error:
                 if not done:
-                    await self._raise_if_outdated(zone, contents, edits, error)
+                    await self._raise_true_cause(zone, contents, edits, error)
                     raise
                 raise OutcomeUnknown(
                     f"the update of {zone} was only partly written, so the zone will be read "
                     f"again: {error}"
                 ) from error
 
-    async def _raise_if_outdated(
+    async def _raise_true_cause(
         self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit], error: ProviderError
     ) -> None:
-        """Raise `ProviderConflict` if a batch was refused and its records have changed.
+        """Raise a conflict for a refusal whose records have changed, and the reverse.
 
-        Route 53 has one error code for outdated and for invalid batches. Only a read tells them
-        apart, and only an outdated batch is worth planning again at once.
+        Route 53 has one error code for outdated and for invalid batches, and Cloudflare reports a
+        conflict with records that it does not list. Only a read tells the cases apart. An outdated
+        batch is planned again at once, and an invalid one must not hold up the zone's other names.
         """
-        if not isinstance(error, ProviderRefusal) or is_denied(error):
+        # A missing record (404) is always a conflict, even if a read still lags behind.
+        is_collision = isinstance(error, ProviderConflict) and http_status_of(error) == 400
+        if not (is_collision or isinstance(error, ProviderRefusal)) or is_denied(error):
             return
         names = {marker_name(zone), *(edit.key.name for edit in edits)}
         now, _ = await self._service.zone(zone).reader.read_some(names, names)
         before = [one for one in contents.records if one.name in names]
-        if _identities(now.records) != _identities(before):
+        is_outdated = _identities(now.records) != _identities(before)
+        if is_collision and not is_outdated:
+            raise ProviderRefusal(str(error)) from error
+        if is_outdated and not is_collision:
             raise ProviderConflict(
                 f"another writer changed the records or the ownership marker of {zone} after dnslb "
                 "had read them, so nothing was written; the zone will be read again"

@@ -24,6 +24,7 @@ from dnslb.providers.generic_provider import MarkerWrite, PendingEdits, ServiceP
 from dnslb.providers.hosted.api import HostedApi
 from dnslb.providers.hosted.condition_probe import BatchConditionProbe
 from dnslb.providers.hosted.generic_provider_adapter import HostedService, HostedSession
+from dnslb.providers.hosted.zone_choice import ZoneChooser
 from dnslb.providers.suspend_guard import check_not_suspended
 
 log = logging.getLogger(__name__)
@@ -68,6 +69,7 @@ class HostedProvider(ServiceProvider):
         )
         self.hosted = HostedService(api)
         self.condition_probe = BatchConditionProbe(api)
+        self._chooser = ZoneChooser(owner_id)
         self._write_limiter = trio.CapacityLimiter(WRITES_AT_ONCE)
         super().__init__(self.hosted, owner_id, capabilities, clock=clock)
 

@@ -13,12 +13,12 @@ from collections.abc import Callable
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
 
 import trio
 
 from dnslb.errors import ConfigError, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.providers.http_api import Authorization
+from dnslb.providers.route53.signing_region import signing_region
 
 log = logging.getLogger(__name__)
 
@@ -29,8 +29,6 @@ VALID_S_MIN = 10
 """Credentials that expire sooner than this count as expired."""
 THREADS_MAX = 4
 """The most threads that may wait for credentials, so that a hanging source cannot use up all."""
-_REGIONS = {".amazonaws.com.cn": "cn-northwest-1", ".us-gov.amazonaws.com": "us-gov-west-1"}
-"""The signing region by the end of the API's host name; everywhere else it is us-east-1."""
 
 
 class NoCredentials(ProviderTemporary):
@@ -108,8 +106,7 @@ class AwsCredentials:
                 "provider route53 requires the Python package botocore, which is not installed; "
                 "install dnslb with its route53 extra, as described in docs/providers/route53.md"
             )
-        host = urlsplit(url).hostname or ""
-        self._region = next((r for end, r in _REGIONS.items() if host.endswith(end)), "us-east-1")
+        self._url = url
         # botocore ignores a key in the environment if it is given a profile.
         self._profile = profile or ("default" if file else None)
         self._file = file
@@ -127,7 +124,7 @@ class AwsCredentials:
         from botocore.awsrequest import AWSRequest  # noqa: PLC0415
 
         request = AWSRequest(method, url, data=body)
-        SigV4Auth(current, "route53", self._region).add_auth(request)
+        SigV4Auth(current, "route53", signing_region(self._url)).add_auth(request)
         signature = request.headers["Authorization"].rpartition("Signature=")[2]
         return Authorization(dict(request.headers), secrets, signature)
 
@@ -182,6 +179,7 @@ class AwsCredentials:
 
         source = None if search_again or self._issued is None else self._issued.source
         try:
+            signing_region(self._url)  # The first call reads files, so make it in this thread.
             source = source or self._session().get_credentials()
             current = source and source.get_frozen_credentials()
         except ConfigParseError as error:

@@ -59,8 +59,8 @@ _USUAL_ZONE: Record = {
 _TIME = "2024-01-01T00:00:00Z"
 
 
-def error(status: int, code: int, message: str) -> Reply:
-    errors = [{"code": code, "message": message}]
+def error(status: int, code: int, message: str, **more: object) -> Reply:
+    errors = [{"code": code, "message": message, **more}]
     return Reply(status, {"success": False, "errors": errors, "messages": [], "result": None})
 
 
@@ -90,6 +90,8 @@ class Cloudflare(HostedApi):
     )
     """The zones, with the fields that differ from those of an active zone on the Free plan."""
     page_size_max: int = 5000
+    tags_max: int = 20
+    """The number of tags that a record may have; 0 on the Free plan."""
     accepts_idle_patch: bool = True
     """Whether a PATCH that changes nothing is accepted."""
     checks_batch_ids: bool = True
@@ -231,6 +233,9 @@ class Cloudflare(HostedApi):
             return records.pop(old["id"])
         base = old if old is not None and method == "PATCH" else _DEFAULTS
         record = _validated({**base, **fields, "id": old["id"] if old else self._new_id()})
+        if len(record["tags"]) > self.tags_max:
+            cause = {"code": 9300, "message": "DNS record has tags, exceeding the quota."}
+            raise Rejected(error(400, 1004, "DNS Validation Error", error_chain=[cause]))
         if method == "PATCH" and record == old and not self.accepts_idle_patch:
             _reject(81058, "An identical record already exists.")
         for other in records.values():

@@ -1,0 +1,129 @@
+"""Chooses a name's zone where several zones of a hosted service could hold it.
+
+The longest match is not always right: an account can have a private zone, or a leftover public one
+that no parent delegates to, beside the zone that clients query.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable, Sequence
+from contextlib import asynccontextmanager
+from typing import Generic, NamedTuple, TypeVar
+
+from dnslb.errors import ProviderError, ProviderRefusal
+from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.names import marker_name
+from dnslb.providers import marker
+from dnslb.providers.generic_provider import AsyncCache
+from dnslb.providers.http_api import http_status_of, is_denied
+from dnslb.providers.service_zone import ServiceRecord
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+DENIED_AGE_S_MAX = 5.0
+"""After a denied request, a zone is looked up again unless its last lookup is this recent."""
+SIDE_CHECK_S_MAX = 2.0
+"""The time allowed for a check that is not essential, because a failover may be waiting."""
+
+
+class CacheByKey(Generic[T]):
+    """An `AsyncCache` for each key, so that one zone's failure does not affect the others."""
+
+    def __init__(self) -> None:
+        self._caches: dict[Hashable, AsyncCache[T]] = {}
+
+    async def get(self, key: Hashable, age_s_max: float, load: Callable[[], Awaitable[T]]) -> T:
+        return await self._caches.setdefault(key, AsyncCache(load)).get(age_s_max, load)
+
+
+@asynccontextmanager
+async def refreshing_zone(look_up: Callable[[float], Awaitable[object]]) -> AsyncIterator[None]:
+    """Call ``look_up`` with a maximum cache age if a request is denied or finds no zone.
+
+    The next attempt then finds a zone that was recreated with a new id.
+    """
+    try:
+        yield
+    except ProviderRefusal as refusal:
+        if is_denied(refusal) or http_status_of(refusal) == 404:
+            try:
+                await look_up(DENIED_AGE_S_MAX if is_denied(refusal) else 0.0)
+            except ProviderError as error:
+                log.debug("could not look the zone up again after a refusal: %s", error)
+        raise
+
+
+async def unless_denied(request: Awaitable[T]) -> T | None:
+    """Return the result of ``request``, or None if the credentials may not access that zone."""
+    try:
+        return await request
+    except ProviderRefusal as refusal:
+        if not is_denied(refusal):
+            raise
+        return None
+
+
+def _gives_address(name: str, record: ServiceRecord) -> bool:
+    # A slash marks a vendor's alias type.
+    return record.name == name and (record.rtype in MANAGED_RTYPES or "/" in record.rtype)
+
+
+class Candidate(NamedTuple):
+    """A zone that could hold a name."""
+
+    name: str
+    id: str
+    is_private: bool = False
+    is_undelegated: bool = False
+    """Whether the zone is public, but known not to be delegated to."""
+
+
+class ZoneChooser:
+    """Chooses among the zones that could hold a name, for the installation ``owner_id``."""
+
+    def __init__(self, owner_id: str) -> None:
+        self._owner_id = owner_id
+        self._zone_of: dict[str, str] = {}
+
+    def note_managed(self, zone: str, names: Iterable[str]) -> None:
+        """Record that dnslb manages ``names`` in ``zone``, so that they stay there."""
+        self._zone_of |= dict.fromkeys(names, zone)
+
+    async def choose(
+        self,
+        name: str,
+        zones: Sequence[Candidate],
+        read: Callable[[Candidate], Awaitable[Sequence[ServiceRecord] | None]],
+    ) -> list[Candidate]:
+        """Return the zone for ``name``, or several of one name if nothing tells them apart.
+
+        ``read`` returns a zone's records at the name and at the ownership marker, and possibly
+        others; None if access is denied. In order of preference, the result is the zone in which
+        dnslb already manages the name, the only zone with its records, or the longest match that is
+        not an undelegated public zone.
+        """
+        # A public zone does not serve the names of a subzone that is delegated.
+        cut = max((len(z.name) for z in zones if not (z.is_private or z.is_undelegated)), default=0)
+        zones = [z for z in zones if z.is_private or len(z.name) >= cut]
+        zones = [z for z in zones if z.name == self._zone_of.get(name)] or zones
+        if len(zones) == 1:
+            return zones
+        records = {zone: await read(zone) or () for zone in zones}
+        listing = [z for z in zones if self._marker_lists(name, z.name, records[z])]
+        holding = [z for z in zones if any(_gives_address(name, r) for r in records[z])]
+        for preferred in (listing, holding):
+            if len(preferred) == 1:
+                return preferred
+        zones = [z for z in zones if not z.is_undelegated] or zones
+        longest = max(len(z.name) for z in zones)
+        return [z for z in zones if len(z.name) == longest]
+
+    def _marker_lists(self, name: str, zone: str, records: Iterable[ServiceRecord]) -> bool:
+        """Return whether the zone's ownership marker is ours and lists ``name`` as managed."""
+        key = (marker_name(zone), "TXT")
+        texts = [one.value.strip('"') for one in records if (one.name, one.rtype) == key]
+        token = marker.newest_token_or_none(zone, texts)
+        is_ours = token is not None and token.owner_id == self._owner_id
+        return is_ours and name in marker.listed_names(zone, texts)

@@ -1,0 +1,38 @@
+"""Finds the region for which requests to a Route 53 endpoint must be signed."""
+
+from __future__ import annotations
+
+from functools import cache
+from itertools import product
+from urllib.parse import urlsplit
+
+DEFAULT_REGION = "us-east-1"
+
+
+@cache
+def signing_region(url: str) -> str:
+    """Return the signing region that botocore's endpoint rules give for ``url``. This blocks.
+
+    A host that the rules do not know, such as a VPC endpoint, gets the region of the endpoint with
+    which it shares the longest domain, or else `DEFAULT_REGION`.
+    """
+    from botocore.endpoint_provider import EndpointProvider  # noqa: PLC0415 - lazy: optional
+    from botocore.exceptions import EndpointResolutionError  # noqa: PLC0415
+    from botocore.loaders import Loader  # noqa: PLC0415
+
+    loader, host = Loader(), urlsplit(url).hostname or ""
+    partitions = loader.load_data("partitions")
+    rules = EndpointProvider(
+        loader.load_service_model("route53", "endpoint-rule-set-1"), partitions
+    )
+    regions = {"": DEFAULT_REGION}
+    for partition, is_dual_stack in product(partitions["partitions"], (False, True)):
+        for region in list(partition["regions"])[:1]:
+            try:
+                found = rules.resolve_endpoint(Region=region, UseDualStack=is_dual_stack)
+            except EndpointResolutionError:
+                continue  # This partition has no dual-stack endpoint.
+            scheme = found.properties.get("authSchemes", [{}])[0]
+            domain = found.url.partition(".")[2].removeprefix("global.")
+            regions[f".{domain}"] = scheme.get("signingRegion", region)
+    return regions[max(filter(host.endswith, regions), key=len)]

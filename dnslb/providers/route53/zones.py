@@ -1,0 +1,246 @@
+"""Finds and reads the hosted zones of a Route 53 account."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import partial
+from math import ceil, inf
+from typing import TypeVar
+from urllib.parse import quote, urlencode
+
+from dnslb.errors import ProviderRefusal
+from dnslb.model.names import ancestors, is_within, marker_name
+from dnslb.model.readiness import Blocker
+from dnslb.providers import http_api
+from dnslb.providers.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
+from dnslb.providers.hosted.api import Listing
+from dnslb.providers.hosted.zone_choice import (
+    DENIED_AGE_S_MAX,
+    CacheByKey,
+    refreshing_zone,
+    unless_denied,
+)
+from dnslb.providers.route53 import codec
+from dnslb.providers.route53.codec import HostedZone, RecordSet
+from dnslb.providers.route53.routing import routing_blocker
+from dnslb.providers.service_zone import ServiceRecord
+
+log = logging.getLogger("dnslb.providers.route53.provider")  # JSON logs show this name
+T = TypeVar("T")
+PAGE, NAME_PAGE = 300, 50
+"""The page sizes, in record sets, for reading a whole zone (Route 53's maximum) and for reading one
+name.
+"""
+SMALL_ZONE_MAX = 10 * PAGE
+"""To choose among zones, one of up to this many record sets is read once for all names."""
+
+
+def iam_advice(action: str, resource: str) -> dict[int, str]:
+    return {403: f"the IAM policy must allow route53:{action} {resource}"}
+
+
+class HostedZones:
+    """The hosted zones that dnslb may use: those in ``zone_ids``, or all if that is empty."""
+
+    def __init__(self, http: http_api.HttpApi, zone_ids: Mapping[str, str]) -> None:
+        self._http = http
+        self.zones: AsyncCache[Mapping[str, Sequence[HostedZone]]] = AsyncCache(self._list_zones)
+        """The hosted zones by name. With ``zone_ids`` it has only the names; see `zones_named`."""
+        self._zone_ids = zone_ids
+        self.has_zone_ids = bool(zone_ids)
+        self._configured = CacheByKey[HostedZone]()
+        self._recent = CacheByKey[Sequence[ServiceRecord] | None]()
+        self._logged_choices: set[str] = set()
+        # By zone name: the hosted zone in use, with its size as of the last complete read.
+        self._hosted_zones: dict[str, HostedZone] = {}
+        self._name_servers: dict[str, tuple[str, ...]] = {}
+
+    async def _get(
+        self, path: str, what: str, advice: Mapping[int, str], parse: Callable[[bytes], T]
+    ) -> T:
+        body = await self._http.call("GET", f"/2013-04-01/hostedzone{path}", what, advice=advice)
+        try:
+            return parse(body)
+        except ValueError as error:
+            raise self._http.invalid_response(what, error) from error
+
+    async def _pages(
+        self,
+        path: str,
+        what: str,
+        advice: Mapping[int, str],
+        parse: Callable[[bytes], tuple[list[T], dict[str, str]]],
+        only: str = "",
+    ) -> tuple[list[T], str, int]:
+        """Fetch all pages of a listing, or those that contain the record sets at the name ``only``.
+
+        Returns the items, the name at which the listing continues, if any, and the calls made.
+        """
+        items: list[T] = []
+        size = {"maxitems": str(NAME_PAGE)} if only else {}
+        queries = [{"name": codec.escape_name(only)} if only else {}]
+        while True:
+            query = urlencode(sorted((queries[-1] | size).items()), quote_via=quote)
+            page, following = await self._get(path + (query and f"?{query}"), what, advice, parse)
+            items += page
+            next_name = codec.unescape_name(following.get("name", ""))
+            if not following or (only and next_name != only):
+                return items, next_name, len(queries)
+            if following in queries:
+                raise self._http.invalid_response(what, "the listing repeats a page")
+            queries.append(following)
+
+    async def _look_up(self, zone: str, zone_id: str) -> HostedZone:
+        advice = iam_advice("GetHostedZone", f"on hostedzone/{zone_id}")
+        advice[404] = (
+            "check the zone's id in route53-zones, and that the credentials belong to the right "
+            "AWS account"
+        )
+        found = await self._get(f"/{zone_id}", f"looking up {zone}", advice, codec.parse_zone)
+        if found.name != zone:
+            raise ProviderRefusal(
+                f"the hosted zone {zone_id} is {found.name}, not {zone}; correct route53-zones"
+            )
+        return found
+
+    async def _list_zones(self) -> Mapping[str, Sequence[HostedZone]]:
+        if self._zone_ids:
+            return dict.fromkeys(self._zone_ids, ())
+        advice = iam_advice(
+            "ListHostedZones", "on all resources (not needed if route53-zones is set)"
+        )
+        listed, _, _ = await self._pages("", "listing the zones", advice, codec.parse_zones)
+        zones: dict[str, list[HostedZone]] = {}
+        for one in listed:
+            zones.setdefault(one.name, []).append(one)
+        return zones
+
+    async def zones_named(self, zone: str, age_s_max: float = inf) -> Sequence[HostedZone]:
+        """Return the hosted zones named ``zone``. Each configured id is looked up by itself."""
+        if (zone_id := self._zone_ids.get(zone)) is None:
+            return (await self.zones.get(age_s_max)).get(zone, ())
+        return [await self._configured.get(zone, age_s_max, partial(self._look_up, zone, zone_id))]
+
+    async def zones_around(self, name: str) -> list[HostedZone]:
+        """Return the hosted zones that contain ``name``."""
+        names = [zone for zone in await self.zones.get(inf) if is_within(name, zone)]
+        return [one for zone in names for one in await self.zones_named(zone)]
+
+    async def hosted_zone(self, zone: str, preferred: Collection[str] = ()) -> HostedZone:
+        """Return the hosted zone named ``zone``, or raise `ProviderRefusal`.
+
+        Of several, it is the one that is in use, or the only one with an ownership marker, or the
+        only one whose id is ``preferred``. If any ids are ``preferred``, it must be one of them.
+        """
+        found = await self.zones_named(zone) or await self.zones_named(zone, 0.0)
+        if not found:
+            raise ProviderRefusal(
+                f"Route 53 has no hosted zone {zone}, so dnslb cannot update it; check that the "
+                "zone exists in the AWS account of the credentials"
+            )
+        usable = found if len(found) == 1 else await self._zones_in_use(found) or found
+        usable = [one for one in usable if not preferred or one.id in preferred]
+        if len(usable) != 1:
+            await self.zones_named(zone, DENIED_AGE_S_MAX)  # One of them may be gone by now.
+            raise ProviderRefusal(f"{_ambiguity(found)} (until then, dnslb cannot choose one)")
+        if zone not in self._hosted_zones or self._hosted_zones[zone].id != usable[0].id:
+            self._hosted_zones[zone] = usable[0]
+        if len(found) > 1 and usable[0].id not in self._logged_choices:
+            self._logged_choices.add(usable[0].id)
+            log.warning("%s. Until then, dnslb updates %s", _ambiguity(found), usable[0].id)
+        return self._hosted_zones[zone]
+
+    async def _zones_in_use(self, zones: Sequence[HostedZone]) -> list[HostedZone]:
+        """Return the one of these namesakes that dnslb uses, or those with an ownership marker."""
+        used, name = self._hosted_zones.get(zones[0].name), marker_name(zones[0].name)
+        return [one for one in zones if used and one.id == used.id] or [
+            one for one in zones if await self._values(one, name, "TXT")
+        ]
+
+    async def _values(self, zone: HostedZone, name: str, rtype: str) -> list[str] | None:
+        """Return the values of a record set as recently read; None if access is denied."""
+        found = await self._recent_records(zone, name)
+        if found is None:
+            return None
+        return [one.value for one in found if (one.name, one.rtype) == (name, rtype)]
+
+    async def _recent_records(
+        self, zone: HostedZone, only: str = ""
+    ) -> Sequence[ServiceRecord] | None:
+        async def load() -> Sequence[ServiceRecord] | None:
+            found = await unless_denied(self._record_sets(zone, only))
+            return found and to_listing(found[0], found[2]).records
+
+        return await self._recent.get((zone.id, only), ZONE_MISS_AGE_S_MAX, load)
+
+    async def records_to_choose(self, zone: HostedZone, name: str) -> Sequence[ServiceRecord]:
+        """Return records of the zone that include those at ``name`` and the ownership marker."""
+        if zone.size <= SMALL_ZONE_MAX:
+            return await self._recent_records(zone) or ()
+        parts = [await self._recent_records(zone, one) for one in (name, marker_name(zone.name))]
+        return [record for part in parts for record in part or ()]
+
+    async def is_undelegated(self, zone: HostedZone) -> bool:
+        """Return whether ``zone`` is public and has public parents, none of which delegates it."""
+        public = [] if zone.is_private else await self.zones_around(zone.name)
+        public = [one for one in public if not one.is_private]
+        parents = [one for one in public if one.name != zone.name]
+        has_namesake = len(public) - len(parents) > 1
+        for parent in parents:
+            for cut in set(ancestors(zone.name, parent.name)) - {one.name for one in parents}:
+                hosts = await self._values(parent, cut, "NS")
+                if hosts and cut == zone.name and has_namesake:
+                    own = await unless_denied(self.name_servers_of(zone)) or ()
+                    hosts = [one for one in hosts if codec.unescape_name(one) in own]
+                if hosts or hosts is None:
+                    return False
+        return bool(parents)
+
+    async def calls_to_read_zone(self, zone: str) -> int:
+        used = await self.hosted_zone(zone)
+        listed = [one for one in await self.zones_named(zone) if one.id == used.id]
+        return max(1, ceil(max(one.size for one in (used, *listed)) / PAGE))
+
+    async def _record_sets(
+        self, zone: HostedZone, only: str = ""
+    ) -> tuple[list[RecordSet], str, int]:
+        path, what = f"/{zone.id}/rrset", f"reading {only or zone.name}"
+        advice = iam_advice("ListResourceRecordSets", f"on hostedzone/{zone.id}")
+        async with refreshing_zone(partial(self.zones_named, zone.name)):
+            return await self._pages(path, what, advice, codec.parse_record_sets, only)
+
+    async def name_servers(self, zone: str) -> tuple[str, ...]:
+        """Return the hosts in the zone's NS records, which are read once for each hosted zone."""
+        return await self.name_servers_of(await self.hosted_zone(zone))
+
+    async def name_servers_of(self, zone: HostedZone) -> tuple[str, ...]:
+        """Like `name_servers`, but also for one of several hosted zones with the same name."""
+        if zone.id not in self._name_servers:
+            sets, _, _ = await self._record_sets(zone, zone.name)
+            apex = (one for one in sets if (one.name, one.rtype) == (zone.name, "NS"))
+            hosts = (value for one in apex for value in one.values)
+            self._name_servers[zone.id] = tuple(map(codec.unescape_name, hosts))
+        return self._name_servers[zone.id]
+
+
+def _ambiguity(zones: Sequence[HostedZone]) -> str:
+    listed = ", ".join(f"{one.id} ({'private' if one.is_private else 'public'})" for one in zones)
+    return (
+        f"Route 53 has several hosted zones named {zones[0].name} ({listed}); set the id of the "
+        "one to update in route53-zones"
+    )
+
+
+def to_listing(sets: Iterable[RecordSet], calls: int) -> Listing:
+    records: list[ServiceRecord] = []
+    refused: dict[str, Blocker] = {}
+    for one in sets:
+        blocker = routing_blocker(one.name, one.rtype, one.special)
+        if blocker is not None:
+            refused[one.name] = blocker
+        rtype = "Route53/ALIAS" if blocker and not one.values else one.rtype
+        records += (
+            ServiceRecord(one.name, rtype, one.ttl, v, one) for v in one.values or [one.alias]
+        )
+    return Listing(records, frozenset(one.name for one in records), refused, calls=calls)
