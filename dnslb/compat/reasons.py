@@ -40,6 +40,7 @@ _KINDS = {phrase: kind for kind, phrase in _PHRASES.items()}
 # The text for each failure cause. Older releases show it as part of the reason's detail.
 _CAUSE_PHRASES: Mapping[Cause, str] = {
     "client-certificate": "the server requires a client certificate",
+    "http2": "the server speaks only HTTP/2",
     "intermediate-certificate": "its intermediate certificate is missing, or its CA is unknown",
     "proxy-protocol": "the server expects the PROXY protocol",
 }

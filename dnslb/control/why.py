@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
+from dnslb.control.failing_http_check_notes import request_notes
 from dnslb.control.serializers import (
     BuiltInAgent,
     VoteLookup,
@@ -65,7 +66,7 @@ def why_message(
         message["answered"] = given
     if zone is not None and (blockers := _blockers(view, zone)):
         message["blockers"] = blockers
-    if notes := origin_notes(status, view):
+    if notes := [*origin_notes(status, view), *request_notes(status, view)]:
         message["notes"] = notes
     if message["provider"] and status.matching_names(view.name, status.loadbalancers)[1:]:
         message["alone"] = qualify_name(view.name, message["provider"])

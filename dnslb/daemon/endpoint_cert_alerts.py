@@ -1,4 +1,4 @@
-"""Raises alerts for endpoint TLS certificates that the agents report as expiring soon."""
+"""Raises alerts for the TLS certificates of endpoints and of checks that expire soon."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 from dnslb.decide.explanations import join_limited
 from dnslb.model.health import Report
+from dnslb.model.http_failure_advice import client_certificate_expiry
 from dnslb.ports import Alerts
 
 EXPIRES = "certificate-expires"
@@ -21,6 +22,18 @@ class ExpiringCertificates:
         self._alerts = alerts
         self._expiries_by_agent: dict[str, Mapping[str, float]] = {}
         self._days: frozenset[str] = frozenset()
+        self._own: Mapping[str, float] = {}
+
+    def set_own(self, expiring: Mapping[str, float]) -> None:
+        """Update the alerts for this instance's client certificates, given by path."""
+        if expiring == self._own:
+            return
+        for path in self._own.keys() - expiring.keys():
+            self._alerts.clear(EXPIRES, path)
+        self._own = expiring
+        for path, ends_wall in expiring.items():
+            sentence = client_certificate_expiry(path, ends_wall)
+            self._alerts.put("warning", EXPIRES, path, sentence, "renew the client certificate")
 
     def add_report(self, report: Report, agents: Collection[str]) -> None:
         """Update the alerts from a health report.

@@ -122,6 +122,8 @@ class HealthSources:
         """
         self._share(report)
         self._certificates.add_report(report, self._settings.agents)
+        if self._prober is not None:
+            self._certificates.set_own(self._prober.expiring_client_certificates)
         self._origin_alerts.add_report(report, self._settings.agents, self._settings.loadbalancers)
         self._notices.add_report(report, self._settings.agents)
         if doubted := self._new_failures.add_report(report):
@@ -130,6 +132,15 @@ class HealthSources:
         # time on it.
         await trio.lowlevel.checkpoint()
         await self._deliver(report)
+        if doubted:
+            self._recheck(_down_beside(doubted, report, self._settings))
+
+    def _recheck(self, monitors: Sequence[Monitor]) -> None:
+        """Make the built-in prober and the connected agents check the monitors immediately."""
+        if monitors and self._prober is not None:
+            self._prober.recheck(monitors)
+        if monitors and self._receiver is not None:
+            self._receiver.recheck(monitors)
 
     def _request_rechecks(self, monitors: Sequence[Monitor], seen_by: str) -> None:
         """Ask all other agents to immediately recheck the monitors that agent ``seen_by`` saw fail.
@@ -182,10 +193,7 @@ class HealthSources:
             if find_override(before, lb.name, endpoint)
             and not find_override(after, lb.name, endpoint)
         ]
-        if freed and self._prober is not None:
-            self._prober.recheck(freed)
-        if freed and self._receiver is not None:
-            self._receiver.recheck(freed)
+        self._recheck(freed)
 
     def round_trip_s(self, monitor: Monitor) -> float | None:
         """Return the duration of this instance's last check of the monitor; None without a check or
@@ -214,6 +222,7 @@ class HealthSources:
             self._prober_scope.cancel()
             self._prober = None
             self._report_late_checks(None)
+            self._certificates.set_own({})
         if self._prober is not None:
             agents = sorted(self._settings.agents)
             self._prober.stagger(agents.index(self._config.instance_id), len(agents))
@@ -244,6 +253,31 @@ DOUBTS_MAX = 100
 
 If more endpoints fail at once, the regular checks detect that just as quickly.
 """
+
+
+REGULAR_S = 1.0
+"""A monitor with at most this interval gains too little from an extra check."""
+
+
+def _down_beside(failing: Sequence[Monitor], report: Report, settings: Settings) -> list[Monitor]:
+    """Return the monitors that are down on other addresses of the names of ``failing``.
+
+    In a rolling restart, those servers have probably just recovered, and are needed now.
+    """
+    monitors, hosts = report.monitors.monitors, {monitor.host for monitor in failing}
+    down = {
+        monitors[i]
+        for i in report.reasons
+        if report.votes[i] == DOWN
+        and monitors[i].interval_s > REGULAR_S
+        and monitors[i].host not in hosts
+    }
+    if not down:
+        return []
+    by_monitor = settings.loadbalancers_by_monitor
+    lbs = {lb.name: lb for monitor in failing for lb in by_monitor.get(monitor, ())}
+    beside = (one.monitor for lb in lbs.values() for one in lb.endpoints if one.monitor in down)
+    return list(dict.fromkeys(islice(beside, DOUBTS_MAX)))
 
 
 class NewFailureDetector:

@@ -54,7 +54,7 @@ _TEXTS: Mapping[ReasonKind, str] = {
     "not-checked": "not checked: ",
 }
 
-Cause = Literal["client-certificate", "intermediate-certificate", "proxy-protocol"]
+Cause = Literal["client-certificate", "http2", "intermediate-certificate", "proxy-protocol"]
 """A recognized cause of a failed health check.
 
 It only selects the advice shown to the operator, and never changes the check's result.
@@ -62,6 +62,7 @@ It only selects the advice shown to the operator, and never changes the check's 
 
 CAUSE_TEXTS: Mapping[Cause, str] = {
     "client-certificate": "the server requires a client certificate",
+    "http2": "the server speaks only HTTP/2, as gRPC servers do, but checks use HTTP/1.1",
     "intermediate-certificate": "an intermediate certificate is missing, or the CA is unknown",
     "proxy-protocol": "the server expects the PROXY protocol",
 }
@@ -88,6 +89,11 @@ class Reason(NamedTuple):
     def is_notice(self) -> bool:
         """Whether this reason accompanies a successful check, rather than explaining a failure."""
         return self.kind in ("warning", "connect-only", "login-refused", "service-error")
+
+    @property
+    def may_be_rate_limit(self) -> bool:
+        """Whether a rate limit may cause this. nginx's ``limit_req`` returns 503 by default."""
+        return self.status in (429, 503)
 
     def __str__(self) -> str:
         return _render(self)

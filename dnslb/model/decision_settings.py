@@ -176,6 +176,14 @@ class Settings:
         return {lb.name: lb for lb in self.loadbalancers}
 
     @cached_property
+    def loadbalancers_by_monitor(self) -> Mapping[Monitor, list[LoadBalancer]]:
+        found: dict[Monitor, list[LoadBalancer]] = {}
+        for lb in self.loadbalancers:
+            for one in lb.endpoints:
+                found.setdefault(one.monitor, []).append(lb)
+        return found
+
+    @cached_property
     def site_sizes(self) -> Mapping[str, int]:
         """The number of addresses per site; empty if sites are unused.
 

@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.api.codec import Malformed, from_time
 from dnslb.control.why import HistoryUnavailable, parse_past_time, why_message, why_message_at
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import Decision
@@ -82,6 +83,22 @@ def test_response_from_a_cache_is_noted_for_healthy_endpoints_only() -> None:
     first = replace(first, report=replace(first.report, origins={0: "cache", 1: "cache"}))
     (note,) = why_message(replace(status, agents=(first, *others)), view, NOW)["notes"]
     assert note.startswith("the response of http://192.0.2.1:80/ comes from a cache")
+
+
+def test_bad_response_is_noted_with_the_host_header_and_a_possible_rate_limit() -> None:
+    endpoints = ep("http://192.0.2.1:80/"), ep("http://192.0.2.2:80/", "down")
+    status = picture(lb("www.example.org", *endpoints))
+    view, (first, *_) = status.loadbalancers["www.example.org"], status.agents
+
+    def notes(why: Reason) -> list[str]:
+        agent = replace(first, report=replace(first.report, reasons={1: why}))
+        return why_message(replace(status, agents=(agent,)), view, NOW).get("notes", [])
+
+    host, limit = notes(Reason("status", status=503))
+    assert host == 'the failing HTTP checks send "Host: 192.0.2.2"'
+    assert limit.startswith("HTTP 503 can also come from a rate limit")
+    assert notes(Reason("status", status=404)) == [host]
+    assert notes(Reason("refused")) == []
 
 
 def test_published_is_null_if_zone_was_never_read() -> None:

@@ -48,3 +48,12 @@ def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
     assert list(board.sentences) == ["1970-01-02"]
     certificates.add_report(report("a", {}), ["a"])  # b has left the configuration
     assert board.sentences == {}
+
+
+def test_own_client_certificate_has_an_alert_until_it_is_renewed() -> None:
+    board = Board()
+    certificates = ExpiringCertificates(board)
+    certificates.set_own({"/a.pem": DAY_S})
+    assert "/a.pem has the expiry date 1970-01-02 00:00Z" in board.sentences["/a.pem"]
+    certificates.set_own({})
+    assert board.sentences == {}

@@ -13,11 +13,14 @@ import trio.testing
 from dnslb.daemon import factory
 from dnslb.daemon.health_sources import HealthSources
 from dnslb.metrics.families import Counters
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.decision_settings import Settings
+from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import Monitor
 from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.net.clock import Clock
+from dnslb.ports import Deliver
 from tests.config.loading import Loader
 
 ALONE = Settings(agents=("m2",))
@@ -32,16 +35,21 @@ class Prober:
         self.turns: list[tuple[int, int]] = []
         self.is_running = False
         self.rechecked: list[str] = []
+        self.expiring_client_certificates: dict[str, float] = {}
+        self.deliver: Deliver | None = None
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         self.rechecked += [monitor.host for monitor in monitors]
+
+    def recheck_if_up(self, monitors: Iterable[Monitor]) -> None: ...
 
     def set_report_max_age(self, age_s_max: float) -> None: ...
 
     def stagger(self, number: int, count: int) -> None:
         self.turns.append((number, count))
 
-    async def run(self, *_: object) -> None:
+    async def run(self, deliver: Deliver, *_: object) -> None:
+        self.deliver = deliver
         self.is_running = True
         try:
             await trio.sleep_forever()
@@ -89,6 +97,29 @@ async def test_endpoint_is_rechecked_when_its_override_ends(
         sources.recheck_ended_overrides(orders(site, own), orders(own))
         assert prober.rechecked == ["192.0.2.2", "192.0.2.1"], "another order is still on 3"
         sources.stop()
+
+
+async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
+    loader: Loader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prober = Prober()
+    monkeypatch.setattr(factory, "make_prober", lambda *_: prober)
+    config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
+    hosts = [f"192.0.2.{n}" for n in range(1, 5)]
+    pages = tuple(Endpoint(Monitor("http", host, 80, interval_s=10), host) for host in hosts)
+    lbs = LoadBalancer("www.example.org", pages[:3]), LoadBalancer("api.example.org", pages[3:])
+    settings = replace(ALONE, loadbalancers=lbs)
+    mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
+    sources = HealthSources(config, Clock(), settings, *mocks, Counters())
+    async with trio.open_nursery() as nursery:
+        await nursery.start(sources.run)
+        await trio.testing.wait_all_tasks_blocked()
+        assert prober.deliver is not None
+        for votes in ([UP, DOWN, UP, DOWN], [DOWN, DOWN, UP, DOWN]):
+            reasons = {i: Reason("refused") for i, vote in enumerate(votes) if vote == DOWN}
+            await prober.deliver(Report("m2", settings.monitors, bytes(votes), 0, 0, reasons))
+        sources.stop()
+    assert prober.rechecked == ["192.0.2.2"]
 
 
 async def test_built_in_prober_runs_only_while_instance_is_an_agent(

@@ -6,9 +6,10 @@ import contextlib
 import json
 import socket
 import ssl
+import struct
 from collections.abc import Iterator
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,17 +17,21 @@ import pytest
 import trio
 import trustme
 
+from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.config.client_certificate import read_client_certificate
 from dnslb.errors import InvalidValue
 from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
 from dnslb.model.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
+from dnslb.sources.prober.checks import client_identity, tls
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors
 from tests.doubles.nginx import free_ports, nginx
 from tests.patience import PATIENCE_S
+from tests.sources import endpoints
 
 PORTS = ("http", "https", "mutual")
 CONFIG = """
@@ -173,6 +178,78 @@ async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, problem
             result = await check(site.monitor("https", port, "/", certificate=certificate))
             assert result.healthy is None
             assert "rejects the check's client certificate" in result.message
+
+
+@pytest.mark.parametrize("protocol", ["https", "tls"])
+async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
+    site, tmp_path, protocol, monkeypatch
+):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(site.directory / "server.pem")
+    trust, certificate, responses = TrustStore(), issue(site.ca, tmp_path), [b""]
+
+    async def serve(stream):
+        await stream.receive_some()
+        await stream.send_all(responses[0])
+
+    async def healthy(port):
+        script = {"send": "GET\r\n"} if protocol == "tls" else {}
+        monitor = site.monitor(protocol, port, certificate=certificate, **script)
+        return (await check(monitor, trust)).healthy
+
+    async with endpoints.serving(serve, context) as port:
+        assert await healthy(port) is None
+        responses[0] = b"HTTP/1.1 200 OK\r\n\r\n"
+        assert await healthy(port) is True
+        responses[0] = b""
+        assert await healthy(port) is False
+        monkeypatch.setattr(client_identity, "wall_s", lambda: 1e12)  # the certificate has expired
+        assert await healthy(port) is None
+    async with endpoints.serving(endpoints.hang_up) as port:  # before it sees the certificate
+        assert await healthy(port) is False
+    with endpoints.refusing() as port:
+        assert await healthy(port) is False
+
+
+async def test_alert_is_read_although_the_server_has_reset_the_connection(site, tmp_path):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(site.directory / "server.pem")
+    context.verify_mode = ssl.CERT_REQUIRED
+    is_reset = trio.Event()
+
+    def reject_one_client():
+        plain, _ = server.accept()
+        plain.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        with pytest.raises(ssl.SSLCertVerificationError):
+            context.wrap_socket(plain, server_side=True)
+        trio.from_thread.run_sync(is_reset.set)
+
+    async def exchange(connection):
+        await is_reset.wait()
+        await connection.send(b"PING")
+        return await connection.read(1)
+
+    with socket.create_server(("127.0.0.1", 0)) as server, trio.fail_after(PATIENCE_S):
+        server.settimeout(PATIENCE_S)
+        monitor = site.monitor("tls", server.getsockname()[1], certificate=issue(site.ca, tmp_path))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.to_thread.run_sync, reject_one_client)
+            result = await tls.run(monitor, TrustStore(), None, exchange)
+    assert result.healthy is None
+    assert "the server rejects the check's client certificate" in result.message
+
+
+@pytest.mark.parametrize(("days", "warnings"), [(3, 1), (30, 0), (30 * 365, 0)])
+async def test_dnslb_check_warns_before_the_client_certificate_expires(
+    site, tmp_path, days, warnings
+):
+    ends = datetime.now(UTC) + timedelta(days)
+    certificate = issue(site.ca, tmp_path, not_after=ends)
+    monitor = site.monitor("https", "mutual", "/", certificate=certificate)
+    lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
+    notices = (await check_endpoints_once([lb])).notices
+    text = f"{certificate[0]} has the expiry date {ends:%Y-%m-%d %H:%M}Z"
+    assert [text in one.sentence for one in notices] == [True] * warnings
 
 
 async def test_agent_gets_no_paths_and_presents_its_own_certificate(site, tmp_path):

@@ -25,7 +25,7 @@ from dnslb.model.auto_checks import (
     options_endpoint,
     template_endpoint,
 )
-from dnslb.model.http_failure_advice import cause_advice
+from dnslb.model.http_failure_advice import cause_advice, client_certificate_expiry
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import DEFAULT_PATH, HTTP_PORTS, Monitor, Protocol
 from dnslb.model.monitor_list import MonitorList
@@ -36,9 +36,11 @@ from dnslb.model.response_origin_advice import (
     summarize_origins,
     unreached_applications,
 )
+from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
+from dnslb.sources.prober.request_pacer import WAIT_S_MAX, RequestPacer
 from dnslb.sources.prober.result import CheckResult
 
 ENDPOINTS_MAX = 2_000
@@ -73,7 +75,7 @@ class EndpointCheckSummary(NamedTuple):
     finding, message).
     """
     notices: tuple[EndpointFailure, ...] = ()
-    """Warnings about TCP and service checks that pass."""
+    """Warnings about TCP and service checks that pass, and about client certificates."""
     connect_only: int = 0
     """The number of endpoints that accept a connection but fail their protocol's exchange.
 
@@ -111,10 +113,14 @@ def _is_network_check(monitor: Monitor) -> bool:
 
 
 class _NoConnectionReuse:
-    """The `CheckServices` for one-off HTTP checks, which keep no connection open and never wait."""
+    """The `CheckServices` for one-off HTTP checks, which keep no connection open."""
 
-    def __init__(self, searcher: RegexSearcher) -> None:
-        self._searcher = searcher
+    def __init__(self, searcher: RegexSearcher, monitor: Monitor) -> None:
+        self._searcher, self._monitor = searcher, monitor
+        self.pacer = RequestPacer()
+
+    async def pace(self) -> None:
+        await trio.sleep(self.pacer.take_turn(self._monitor, mono_s()))
 
     def begin(self, port: int) -> bool:
         return False
@@ -148,6 +154,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     advice: dict[Monitor, str] = {}
     started: set[Monitor] = set()
     trust = http.TrustStore()
+    pacer = RequestPacer()
     limit = trio.CapacityLimiter(AT_ONCE_MAX)
 
     async def attempt(name: str, monitor: Monitor, keeper: _NoConnectionReuse) -> None:
@@ -159,7 +166,12 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
             context = CheckContext(trust, names, keeper)
             # Store the result now, because the time limit may cancel the diagnosis below.
             result = results[monitor] = await check_once(monitor, context)
-            results[monitor] = await with_cause(monitor, result)
+            if result.reason.may_be_rate_limit:
+                keeper.pacer = pacer
+                pacer.note_failure(monitor, result.reason, mono_s())
+                paced = replace(monitor, timeout_s=min(monitor.timeout_s + 2 * WAIT_S_MAX, 60))
+                result = results[monitor] = await check_once(paced, context)
+            results[monitor] = await with_cause(monitor, result, trust)
             responses[monitor] = await accepted_response(monitor, result, context)
             advice[monitor] = await _server_name_advice(name, monitor, result, context)
 
@@ -172,7 +184,9 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
             try:
                 async with trio.open_nursery() as nursery:
                     for monitor, name in monitors.items():
-                        nursery.start_soon(attempt, name, monitor, _NoConnectionReuse(searcher))
+                        nursery.start_soon(
+                            attempt, name, monitor, _NoConnectionReuse(searcher, monitor)
+                        )
             finally:
                 searcher.close()
     tried = [one for one in chosen if all(check.monitor in results for check in one.checks)]
@@ -187,9 +201,25 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
         len(tried),
         len(attempts),
         tuple(_origins(tried, results, responses)),
-        tuple(EndpointFailure(explicit[m].name, explicit[m].endpoint, text) for m, text in notices),
+        (
+            *(EndpointFailure(explicit[m].name, explicit[m].endpoint, text) for m, text in notices),
+            *_expiring_client_certificates(trust, monitors),
+        ),
         connect_only,
     )
+
+
+def _expiring_client_certificates(
+    trust: http.TrustStore, names: dict[Monitor, str]
+) -> Iterable[EndpointFailure]:
+    """Return one warning for each client certificate that expires soon."""
+    return {
+        one.path: EndpointFailure(
+            names[monitor], "", client_certificate_expiry(str(one.path), one.ends_wall)
+        )
+        for monitor, one in trust.expiring_clients.items()
+        if monitor in names
+    }.values()
 
 
 def _unfinished(attempts: Iterable[_Attempt], waiting: set[Monitor]) -> Iterator[EndpointFailure]:

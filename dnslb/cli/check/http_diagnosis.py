@@ -10,21 +10,18 @@ from dnslb.model.auto_checks import is_page_check
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.response_origin_advice import PassingCheck
-from dnslb.sources.prober.checks.http import HttpSuccess
-from dnslb.sources.prober.checks.http_codec import HUNG_UP
-from dnslb.sources.prober.checks.proxy_protocol_detection import (
-    EXPECTS_PROXY,
-    expects_proxy_protocol,
-)
+from dnslb.sources.prober.checks.http import HttpSuccess, TrustStore
+from dnslb.sources.prober.checks.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.result import CheckResult
 
 
-async def with_cause(monitor: Monitor, result: CheckResult) -> CheckResult:
-    """Return ``result``, or a more exact one if the server hung up for lack of a PROXY header."""
-    has_hung_up = monitor.protocol in HTTP_PROTOCOLS and result == HUNG_UP
-    if has_hung_up and monitor.cname is None and await expects_proxy_protocol(monitor):
-        return CheckResult(False, EXPECTS_PROXY)
+async def with_cause(monitor: Monitor, result: CheckResult, trust: TrustStore) -> CheckResult:
+    """Return ``result``, or a more exact one if the server expects another protocol."""
+    if result.healthy is False and monitor.protocol in HTTP_PROTOCOLS and monitor.cname is None:
+        return CheckResult(
+            False, await find_mismatch(monitor, trust, result.reason) or result.reason
+        )
     return result
 
 

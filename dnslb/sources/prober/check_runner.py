@@ -32,6 +32,7 @@ from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.spoken_protocols import SpokenProtocols
 from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
 from dnslb.sources.prober.idle_connections import IdleConnections, Place, TrackedRequest
+from dnslb.sources.prober.request_pacer import RequestPacer
 from dnslb.sources.prober.result import (
     AGAIN,
     NOTHING_ASKED,
@@ -76,6 +77,7 @@ class CheckRunner(Generic[K]):
         self._ended: list[tuple[K, _TaskCheck[K], CheckResult | None]] = []
         self._idle_connections = IdleConnections[K](self._epoll)
         self._handshake_limiter = HandshakeLimiter()
+        self._pacer = RequestPacer()
         self._servers = ServerStates(spoken)
         self._searcher = RegexSearcher(nursery)
         self._targets = TargetResolver(nursery, resolver)
@@ -116,6 +118,7 @@ class CheckRunner(Generic[K]):
         """Close idle connections whose target is not in ``places`` or whose check is gone."""
         self._idle_connections.retain(places, is_current)
         self._handshake_limiter.retain(places)
+        self._pacer.forget_expired(mono_s())
         self._servers.retain({*places, *self._targets.retain(places)})
 
     def start(
@@ -128,6 +131,8 @@ class CheckRunner(Generic[K]):
         match runner := check_type_of(monitor).runner:
             case "epoll-tcp":
                 return self._connect(key, monitor, names, sends_request=False)
+            case "epoll-http" if self._pacer.servers and self._pacer.is_paced(monitor, mono_s()):
+                return self._start_task(key, monitor, names)
             case "epoll-http" if http.expression_of(monitor) is None:
                 return self._connect(key, monitor, names, sends_request=True)
             case "epoll-http" | "task":
@@ -197,6 +202,7 @@ class CheckRunner(Generic[K]):
             self._handshake_limiter,
             self._searcher,
             self._targets,
+            self._pacer,
         )
 
     async def wait(self) -> None:
@@ -233,6 +239,8 @@ class CheckRunner(Generic[K]):
         if outcome is None:
             return
         if isinstance(outcome, CheckResult):
+            if not outcome.healthy:
+                self._pacer.note_failure(running.monitor, outcome.reason, mono_s())
             results += [
                 (running.key, result) for result in running.finish(self._idle_connections, outcome)
             ]
@@ -457,6 +465,7 @@ class _TaskCheck(Generic[K]):
         "_idle_connections",
         "_key",
         "_monitor",
+        "_pacer",
         "_progress",
         "_request",
         "_scope",
@@ -477,13 +486,15 @@ class _TaskCheck(Generic[K]):
         held: IdleConnections[K],
         ended: list[tuple[K, _TaskCheck[K], CheckResult | None]],
         wake: Callable[[], None],
-        pace: HandshakeLimiter,
+        handshake_limiter: HandshakeLimiter,
         searcher: RegexSearcher,
         targets: TargetResolver,
+        pacer: RequestPacer,
     ) -> None:
+        self._pacer = pacer
         self._targets = targets
         self._progress = Progress()
-        self._handshake_limiter = pace
+        self._handshake_limiter = handshake_limiter
         self._searcher = searcher
         self._request: tuple[AdmittedRequest, float] | None = None
         self._delayed_s = 0.0
@@ -513,6 +524,8 @@ class _TaskCheck(Generic[K]):
             result = await self._check(
                 CheckContext(trust, names, self, redirected_to, servers, progress=self._progress)
             )
+            if not result.healthy:
+                self._pacer.note_failure(self._monitor, result.reason, mono_s())
             if self._end_request(result.healthy):
                 result = AGAIN
             self._ended.append((self._key, self, result))
@@ -551,6 +564,11 @@ class _TaskCheck(Generic[K]):
     @property
     def failure_so_far(self) -> CheckResult | None:
         return self._progress.failure
+
+    async def pace(self) -> None:
+        if wait_s := self._pacer.take_turn(self._monitor, mono_s()):
+            with self._being_delayed():
+                await trio.sleep(wait_s)
 
     async def wait_for_server(self, port: int) -> None:
         place = (self._monitor.host, port)

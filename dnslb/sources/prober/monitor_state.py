@@ -378,9 +378,9 @@ class Probe:
         """Return whether ``result`` probably only means that this check came too soon.
 
         That is so for status 429 or 503 in response to an extra check right after a successful one,
-        unless another agent has seen a failure too. nginx's ``limit_req`` returns 503 by default.
+        unless another agent has seen a failure too.
         """
-        if result.reason.status not in (429, 503) or self.is_doubted:
+        if not result.reason.may_be_rate_limit or self.is_doubted:
             return False
         return self.began_at < self._passed_at + min(TOO_SOON_S, self.monitor.interval_s / 4)
 

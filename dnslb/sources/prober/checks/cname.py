@@ -272,6 +272,7 @@ class ConcurrentServices:
         self.dismiss = services.dismiss
         self.wait_turn = services.wait_turn
         self.search = services.search
+        self.pace = services.pace
 
     def begin(self, port: int) -> bool:
         return False

@@ -8,6 +8,7 @@ target.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import re
 import secrets
@@ -18,6 +19,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import SplitResult, quote, urljoin, urlsplit
+from weakref import WeakKeyDictionary
 
 import trio
 
@@ -42,6 +44,7 @@ from dnslb.net.tls import (
     trusts_any_ca,
 )
 from dnslb.sources.prober.checks import proxy_header
+from dnslb.sources.prober.checks.client_identity import ClientIdentity, FailedBeforeCertificate
 from dnslb.sources.prober.checks.http_codec import (
     HUNG_UP,
     NOT_HTTP,
@@ -230,6 +233,14 @@ short-lived certificates do not always count as expiring.
 """
 
 
+def _expires_soon(begins_wall: float, ends_wall: float) -> bool:
+    return ends_wall - wall_s() < min(SOON_S, SOON_SHARE * (ends_wall - begins_wall))
+
+
+def _ca_of(monitor: Monitor) -> str | None:
+    return None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
+
+
 class TrustStore:
     """The TLS contexts of https checks: a default one, and one per CA configured in a monitor.
 
@@ -238,6 +249,7 @@ class TrustStore:
     ``files`` optionally replaces the system CAs and supplies a client certificate for all checks.
     ``agent_certificate`` is presented by the checks that ask for `AGENT_CERTIFICATE`. ``expiring``
     maps monitors to the Unix time at which their server's certificate expires, if that is soon.
+    ``expiring_clients`` has the client certificates that expire soon or have expired.
     """
 
     def __init__(
@@ -249,6 +261,8 @@ class TrustStore:
         self._context: ssl.SSLContext | CheckResult | None = None
         self._contexts_by_ca: dict[str, ssl.SSLContext | CheckResult] = {}
         self.expiring: dict[Monitor, float] = {}
+        self.expiring_clients: dict[Monitor, ClientIdentity] = {}
+        self._identities = WeakKeyDictionary[ssl.SSLContext, ClientIdentity]()
 
     async def prepare(self) -> None:
         """Load or reload the CA certificates, in a thread because it takes about 20 ms."""
@@ -276,7 +290,7 @@ class TrustStore:
 
         A renewed client certificate is used as soon as its files change. Raises `CheckFailed`.
         """
-        ca = None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
+        ca = _ca_of(monitor)
         context = self.context(ca)
         if (certificate := monitor.client_certificate) is None:
             return context
@@ -285,25 +299,51 @@ class TrustStore:
         if (mutual := self._mtls_contexts.get((ca, certificate))) is None:
             files = TlsFiles(self._files.ca, *map(Path, certificate))
             try:
-                mutual = ReloadingContext(files, partial(client_context, ca_pem=ca))
+                mutual = ReloadingContext(files, partial(self._build_mutual, ca))
             except ConfigError as error:
                 raise CheckFailed(not_checked(str(error))) from error
             self._mtls_contexts[ca, certificate] = mutual
-        return mutual.context()
+        identity = self._identities[context := mutual.context()]
+        if _expires_soon(identity.begins_wall, identity.ends_wall):
+            self.expiring_clients[monitor] = identity
+        else:
+            self.expiring_clients.pop(monitor, None)
+        return context
+
+    def identity_of(self, context: ssl.SSLContext) -> ClientIdentity | None:
+        """Return the client certificate of a context from `context_for`, if it has one."""
+        return self._identities.get(context)
+
+    async def http2_context(self, monitor: Monitor) -> ssl.SSLContext:
+        """Return a context with a monitor's CA that offers only HTTP/2. Raises `CheckFailed`."""
+        context = await trio.to_thread.run_sync(self._build, _ca_of(monitor))
+        if isinstance(context, CheckResult):
+            raise CheckFailed(context)
+        context.set_alpn_protocols(["h2"])
+        return context
 
     def retain(self, monitors: Container[Monitor]) -> None:
         """Forget the certificate expiry times of all monitors except the given ones."""
         self.expiring = {one: ends for one, ends in self.expiring.items() if one in monitors}
+        self.expiring_clients = {
+            m: one for m, one in self.expiring_clients.items() if m in monitors
+        }
 
     def note_certificate(self, monitor: Monitor, certificate: Mapping[str, Any]) -> None:
         """Record whether a verified certificate, as returned by ``getpeercert()``, expires soon."""
         begins, ends = (
             ssl.cert_time_to_seconds(certificate[key]) for key in ("notBefore", "notAfter")
         )
-        if ends - wall_s() < min(SOON_S, SOON_SHARE * (ends - begins)):
+        if _expires_soon(begins, ends):
             self.expiring[monitor] = ends
         else:
             self.expiring.pop(monitor, None)
+
+    def _build_mutual(self, ca_pem: str | None, files: TlsFiles) -> ssl.SSLContext:
+        assert files.cert is not None
+        context = client_context(files, ca_pem)
+        self._identities[context] = ClientIdentity.read(files.cert)
+        return context
 
     def _build(self, ca_pem: str | None = None) -> ssl.SSLContext | CheckResult:
         try:
@@ -332,6 +372,15 @@ _NGINX_REJECTS_CERTIFICATE = b"The SSL certificate error"
 _CERTIFICATE_REJECTED = not_checked(
     "the server rejects the check's client certificate; renew or replace client-crt"
 )
+_HANDSHAKE_REFUSED = failed("the peer accepted none of our TLS settings")
+HANG_UPS = (HUNG_UP, _HANDSHAKE_REFUSED)
+"""The failures by which a server may reject a client certificate without saying so."""
+_ALERT_RESULTS: Mapping[str | None, CheckResult] = {
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _WANTS_CERTIFICATE,
+    "SSLV3_ALERT_HANDSHAKE_FAILURE": _HANDSHAKE_REFUSED,
+}
+_REJECTION_STATUSES = (400, 401, 403, 495, 496)
+"""The status codes with which web servers reject a client certificate after the handshake."""
 _NO_AGENT_CERTIFICATE = not_checked(
     "the check needs a client certificate; start this agent with --client-crt and --client-key"
 )
@@ -355,8 +404,11 @@ _Stream = trio.abc.Stream
 class CheckServices(Protocol):
     """The services that the prober offers to an HTTP check.
 
-    It takes over connections, limits TLS handshakes and runs regular expressions.
+    It takes over connections, paces requests, limits TLS handshakes and runs regular expressions.
     """
+
+    async def pace(self) -> None:
+        """Wait until the server may get another request; see `RequestPacer`."""
 
     def begin(self, port: int) -> bool:
         """Tell the prober that a request to ``port`` is starting; return whether to ask for a
@@ -453,7 +505,7 @@ def evaluate_response(
         text = "" if monitor.http is None else monitor.http.text
         if text.encode() in answer.body:
             return _good(answer)
-        return _with_redirect(place, failed(f"the response body does not contain {text!r}"))
+        return _with_redirect(place, _lacks(text))
     if answer.status == SWITCHING_PROTOCOLS:
         # Checks never request a protocol upgrade, so status 101 is not a valid response.
         return NOT_HTTP
@@ -475,6 +527,16 @@ def evaluate_response(
         return _with_redirect(
             place, CheckResult(False, elsewhere.reason._replace(status=answer.status))
         )
+
+
+def _lacks(text: str) -> CheckResult:
+    return failed(f"the response body does not contain {text!r}")
+
+
+def is_body_mismatch(monitor: Monitor, why: Reason) -> bool:
+    """Return whether a check failed because the response does not match its ``body``."""
+    lacks_text = _lacks("" if monitor.http is None else monitor.http.text).reason
+    return why.kind == "no-match" or why._replace(redirected_to="") == lacks_text
 
 
 def _cookie_host(place: RequestTarget) -> str:
@@ -521,6 +583,30 @@ async def send_request(
     """Send one HTTP request and return its response. Raises `CheckFailed`."""
     # Get the TLS context first: without CA certificates the check is inconclusive anyway.
     context = trust.context_for(monitor) if place.secure else None
+    if keeper is not None:
+        await keeper.pace()
+    if context is None or (identity := trust.identity_of(context)) is None:
+        return await _send_request(monitor, place, trust, keeper, context)
+    try:
+        answer = await _send_request(monitor, place, trust, keeper, context)
+    except CheckFailed as failure:
+        if failure.result not in HANG_UPS or isinstance(failure, FailedBeforeCertificate):
+            raise
+        raise CheckFailed(identity.judge_hang_up(failure.result)) from failure
+    if answer.is_expected or answer.status not in _REJECTION_STATUSES:
+        identity.is_accepted = True
+    elif (fault := identity.fault) is not None:
+        raise CheckFailed(fault)
+    return answer
+
+
+async def _send_request(
+    monitor: Monitor,
+    place: RequestTarget,
+    trust: TrustStore,
+    keeper: CheckServices | None,
+    context: ssl.SSLContext | None,
+) -> CheckResponse:
     is_wanted = keeper is not None and keeper.begin(place.port)
     sock = await proxy_header.connect(monitor, place.port)
     if keeper is not None:
@@ -575,16 +661,16 @@ async def _receive(stream: _Stream, exchange: CheckExchange) -> bytes | bytearra
 # ------------------------------------------------------------------------------------- the stream
 
 
-class _ThrottledStream(trio.abc.HalfCloseableStream):
-    """A stream wrapper that lets only one check at a time process TLS handshake data.
+class _TlsTransport(trio.abc.HalfCloseableStream):
+    """The stream below TLS, which lets only one check at a time process handshake data.
 
     Verifying a certificate takes milliseconds of CPU. Hundreds of handshakes in one event loop
     iteration would block everything else until all checks had timed out.
     """
 
-    def __init__(self, plain: trio.SocketStream, keeper: CheckServices) -> None:
+    def __init__(self, plain: trio.SocketStream, keeper: CheckServices | None) -> None:
         self._plain = plain
-        self._services: CheckServices | None = keeper
+        self._services = keeper
 
     def stop_throttling(self) -> None:
         """Stop throttling reads, because the handshake is complete."""
@@ -597,7 +683,10 @@ class _ThrottledStream(trio.abc.HalfCloseableStream):
         return data
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        await self._plain.send_all(data)
+        # The server may have sent an alert before it reset the connection. The next read returns
+        # that alert, or reports the close.
+        with contextlib.suppress(trio.BrokenResourceError):
+            await self._plain.send_all(data)
 
     async def wait_send_all_might_not_block(self) -> None:
         await self._plain.wait_send_all_might_not_block()
@@ -618,7 +707,7 @@ async def handshake(
 ) -> trio.SSLStream[Any]:
     if keeper is not None:
         await keeper.wait_for_server(place.port)
-    stream = plain if keeper is None else _ThrottledStream(plain, keeper)
+    stream = _TlsTransport(plain, keeper)
     try:
         encrypted = trio.SSLStream(
             stream, context, server_hostname=place.host, https_compatible=True
@@ -631,15 +720,26 @@ async def handshake(
     except trio.BrokenResourceError as error:
         has_no_issuer = getattr(error.__cause__, "verify_code", None) == _NO_LOCAL_ISSUER
         has_ca = monitor.http is not None and monitor.http.ca is not None
-        if has_no_issuer and _lacks_intermediate(encrypted, has_ca=has_ca):
+        chain = _unverified_chain(encrypted)
+        if has_no_issuer and _lacks_intermediate(chain, has_ca=has_ca):
             raise CheckFailed(_NO_INTERMEDIATE) from error
+        if not chain:  # A server sends its own certificate before it asks for the client's.
+            raise FailedBeforeCertificate(result_of_broken_stream(error, monitor)) from error
         raise
-    if isinstance(stream, _ThrottledStream):
-        stream.stop_throttling()
+    stream.stop_throttling()
     return encrypted
 
 
-def _lacks_intermediate(stream: trio.SSLStream[Any], *, has_ca: bool) -> bool:
+def _unverified_chain(stream: trio.SSLStream[Any]) -> list[Any]:
+    try:
+        # Neither trio nor Python before 3.13 has a public way to get a rejected chain.
+        private: Any = stream
+        return private._ssl_object._sslobj.get_unverified_chain() or []
+    except AttributeError:
+        return []
+
+
+def _lacks_intermediate(chain: list[Any], *, has_ca: bool) -> bool:
     """Return whether a certificate was probably rejected because the server omits an intermediate
     certificate.
 
@@ -647,13 +747,7 @@ def _lacks_intermediate(stream: trio.SSLStream[Any], *, has_ca: bool) -> bool:
     configured CA or the certificate has a URL for its issuer, as those of public CAs do. Browsers
     download the issuer from that URL, so they do not show the error.
     """
-    try:
-        # Neither trio nor Python before 3.13 has a public way to get a rejected chain.
-        private: Any = stream
-        chain = private._ssl_object._sslobj.get_unverified_chain() or []
-        return len(chain) == 1 and (has_ca or "caIssuers" in chain[0].get_info())
-    except AttributeError:
-        return False
+    return len(chain) == 1 and (has_ca or "caIssuers" in chain[0].get_info())
 
 
 def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -> CheckResult:
@@ -672,9 +766,8 @@ def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -
         if isinstance(cause, ssl.SSLError):
             if monitor.client_certificate is not None and is_certificate_rejection(cause):
                 return _CERTIFICATE_REJECTED
-            if getattr(cause, "reason", None) == "TLSV13_ALERT_CERTIFICATE_REQUIRED":
-                return _WANTS_CERTIFICATE
-            return failed(describe_handshake_error(cause))
+            alert = _ALERT_RESULTS.get(getattr(cause, "reason", None))
+            return alert or failed(describe_handshake_error(cause))
         if isinstance(cause, OSError):
             return result_of_connection_error(cause)
         cause = cause.__cause__ or cause.__context__

@@ -17,7 +17,8 @@ import trio
 from dnslb.model.monitor import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import http, proxy_header, service_base, tcp_script
-from dnslb.sources.prober.checks.buffered_connection import CLOSE_S_MAX, Connection
+from dnslb.sources.prober.checks.buffered_connection import CLOSE_S_MAX, CLOSED, Connection
+from dnslb.sources.prober.checks.client_identity import FailedBeforeCertificate
 from dnslb.sources.prober.checks.http import CheckServices, TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, Progress
 
@@ -74,8 +75,10 @@ async def run(
 ) -> CheckResult:
     """Complete the TLS handshake, run ``exchange`` inside TLS, and send the goodbye it returns."""
     until = service_base.soft_deadline(monitor)
+    identity = None
     try:
         context = trust.context_for(monitor)
+        identity = trust.identity_of(context)
         if keeper is not None:
             keeper.begin(monitor.port)
         with await proxy_header.connect(monitor) as sock:
@@ -94,10 +97,18 @@ async def run(
                 trust.note_certificate(monitor, stream.getpeercert())
                 connection = _EncryptedConnection(sock, stream, monitor)
                 await connection.close_politely(await exchange(connection), until)
-    except CheckFailed as failure:
+    except FailedBeforeCertificate as failure:
         return failure.result
+    except CheckFailed as failure:
+        result = failure.result
     except OSError as error:
         return http.result_of_connection_error(error)
     except trio.BrokenResourceError as error:
-        return http.result_of_broken_stream(error, monitor)
-    return SUCCESS
+        result = http.result_of_broken_stream(error, monitor)
+    else:
+        # Without a response, a TLS 1.3 client does not learn whether its certificate is accepted.
+        if identity is not None and connection.buffer:
+            identity.is_accepted = True
+        return SUCCESS
+    is_hang_up = result == CLOSED or result in http.HANG_UPS
+    return identity.judge_hang_up(result) if identity is not None and is_hang_up else result

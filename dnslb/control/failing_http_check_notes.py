@@ -1,0 +1,42 @@
+"""Describes the requests of a load balancer's failing HTTP checks. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from dnslb.model.check_failure_reason import Reason
+from dnslb.model.health import DOWN
+from dnslb.model.monitor import HTTP_PORTS, Monitor
+from dnslb.model.status import LoadBalancerView, Status
+
+_HOSTS_SHOWN_MAX = 3
+_RATE_LIMIT = (
+    "HTTP {status} can also come from a rate limit, such as nginx's limit_req. If the server works "
+    "for other clients, exempt the agents from the limit, or allow a burst"
+)
+
+
+def request_notes(status: Status, view: LoadBalancerView) -> list[str]:
+    """Return the Host headers that got a bad response, and whether a rate limit may be at fault."""
+    failures = list(_bad_responses(status, view))
+    notes = []
+    if hosts := [f'"Host: {host}"' for host in dict.fromkeys(_host(m) for m, _ in failures)]:
+        more = ", ..." if hosts[_HOSTS_SHOWN_MAX:] else ""
+        notes.append(f"the failing HTTP checks send {', '.join(hosts[:_HOSTS_SHOWN_MAX])}{more}")
+    limited = sorted({why.status for _, why in failures if why.may_be_rate_limit})
+    return notes + [_RATE_LIMIT.format(status=one) for one in limited]
+
+
+def _bad_responses(status: Status, view: LoadBalancerView) -> Iterator[tuple[Monitor, Reason]]:
+    reports = [agent.report for agent in status.agents if agent.fresh and agent.report is not None]
+    indexes = (i for one in view.endpoints for i in (one.monitor_index, *one.others))
+    for monitor in (status.monitors.monitors[i] for i in indexes if i is not None):
+        for report in reports if monitor.protocol in HTTP_PORTS else ():
+            i = report.monitors.index_of.get(monitor)
+            why = None if i is None or report.votes[i] != DOWN else report.reasons.get(i)
+            if why is not None and why.kind not in ("refused", "timeout", "unresolved"):
+                yield monitor, why
+
+
+def _host(monitor: Monitor) -> str:
+    return monitor.host_header or monitor.host_port.removesuffix(f":{HTTP_PORTS[monitor.protocol]}")

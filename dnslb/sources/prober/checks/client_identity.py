@@ -1,0 +1,77 @@
+"""Decides whether a TLS server that hangs up may be rejecting the check's own certificate.
+
+Many servers send no TLS alert when they reject a client certificate, so that looks the same as a
+TLS proxy without a backend. A fault of our own certificate must not withdraw a server.
+"""
+
+from __future__ import annotations
+
+import base64
+import math
+import re
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from dnslb.net.clock import wall_s
+from dnslb.net.tls import TlsError
+from dnslb.sources.prober.result import CheckFailed, CheckResult, not_checked
+
+_PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END")
+# The DER form of a certificate's validity (RFC 5280, 4.1.2.5): a sequence of two times. The
+# standard library reveals it only for a peer's certificate.
+_VALIDITY = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z" * 2)
+_REJECTS = "the server rejects the check's client certificate, which "
+_EXPIRED = not_checked(f"{_REJECTS}has expired; renew client-crt")
+_NOT_YET_VALID = not_checked(f"{_REJECTS}is not valid yet; check the clocks")
+_UNPROVEN = not_checked(
+    "the server closes the connection, and may be rejecting the check's client certificate, which "
+    "no server has accepted yet"
+)
+
+
+class FailedBeforeCertificate(CheckFailed):
+    """A handshake failed before the client certificate was sent, so that cannot be the cause."""
+
+
+@dataclass(slots=True)
+class ClientIdentity:
+    """One version of a client certificate file."""
+
+    path: Path
+    begins_wall: float
+    ends_wall: float
+    """The end of the period in which all certificates of the chain are valid."""
+    is_accepted: bool = False
+    """Whether any server has responded to a check that presented this certificate."""
+
+    @classmethod
+    def read(cls, path: Path) -> ClientIdentity:
+        """Read the validity of the certificates in a PEM file. Blocks; raises `TlsError`."""
+        try:
+            chain = (base64.b64decode(one) for one in _PEM.findall(path.read_bytes()))
+            periods = list(filter(None, map(_VALIDITY.search, chain)))
+            begins = max((_to_wall(one[1]) for one in periods), default=-math.inf)
+            return cls(path, begins, min((_to_wall(one[2]) for one in periods), default=math.inf))
+        except OSError as error:
+            raise TlsError(f"{path} cannot be read: {error.strerror}") from error
+        except ValueError as error:
+            raise TlsError(f"{path}: the certificate is corrupt") from error
+
+    @property
+    def fault(self) -> CheckResult | None:
+        """The inconclusive result for a rejection, if the certificate is not valid now."""
+        now = wall_s()
+        if now > self.ends_wall:
+            return _EXPIRED
+        return _NOT_YET_VALID if now < self.begins_wall else None
+
+    def judge_hang_up(self, result: CheckResult) -> CheckResult:
+        """Return ``result`` if the certificate is known to be good, or an inconclusive one."""
+        return self.fault or (result if self.is_accepted else _UNPROVEN)
+
+
+def _to_wall(digits: bytes) -> float:
+    century = "" if len(digits) == len("YYYYMMDDHHMMSS") else "19" if digits >= b"50" else "20"
+    time = datetime.strptime(century + digits.decode(), "%Y%m%d%H%M%S").replace(tzinfo=UTC)
+    return time.timestamp()

@@ -1,0 +1,65 @@
+"""Spaces out the HTTP requests to a server that may have a rate limit. No I/O.
+
+A redirect, or several checks of one server, sends requests within milliseconds. A limit without a
+burst, as in nginx's ``limit_req``, rejects all but the first. Servers that have not returned such a
+status are not paced, because that would delay their checks for nothing.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dnslb.model.check_failure_reason import Reason
+from dnslb.model.monitor import Monitor
+
+GAP_S = 0.25
+"""The time between requests to a paced server, unless the check's interval is too short for it."""
+WAIT_S_MAX = 1.0
+"""A request that would have to wait longer is sent at once, so that failures are still noticed."""
+PACED_S = 600.0
+"""How long a server stays paced after it last rejected a request, or one had to wait."""
+
+
+@dataclass(slots=True)
+class _Server:
+    next_at: float
+    until: float
+
+
+class RequestPacer:
+    """Assigns start times to the requests to each paced server, by address."""
+
+    def __init__(self) -> None:
+        self.servers: dict[str, _Server] = {}
+
+    def note_failure(self, monitor: Monitor, why: Reason, now: float) -> None:
+        """Start pacing a server if ``why`` may be its rate limit."""
+        server = self.servers.get(monitor.host)
+        if why.may_be_rate_limit:
+            next_at = max(now + _gap_s(monitor), server.next_at if server else now)
+            self.servers[monitor.host] = _Server(next_at, now + PACED_S)
+        elif server is not None and why.kind == "refused":
+            server.next_at = now  # The request did not arrive, so the next one need not wait.
+
+    def is_paced(self, monitor: Monitor, now: float) -> bool:
+        """Return whether a request that starts now would be given a turn."""
+        server = self.servers.get(monitor.host)
+        return server is not None and server.next_at - WAIT_S_MAX <= now < server.until
+
+    def take_turn(self, monitor: Monitor, now: float) -> float:
+        """Reserve the next turn at the monitor's server, and return how long to wait for it."""
+        if not self.is_paced(monitor, now):
+            return 0.0
+        server = self.servers[monitor.host]
+        if server.next_at > now:
+            server.until = now + PACED_S
+        at = max(now, server.next_at)
+        server.next_at = at + _gap_s(monitor)
+        return at - now
+
+    def forget_expired(self, now: float) -> None:
+        self.servers = {host: one for host, one in self.servers.items() if now < one.until}
+
+
+def _gap_s(monitor: Monitor) -> float:
+    return min(GAP_S, monitor.interval_s / 4)

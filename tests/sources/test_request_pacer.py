@@ -1,0 +1,82 @@
+"""Requests to a server with a rate limit are spaced out."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.cli.check.endpoints import check_endpoints_once
+from dnslb.model.check_failure_reason import Reason
+from dnslb.model.health import Report
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.prober import Prober
+from dnslb.sources.prober.request_pacer import GAP_S, PACED_S, RequestPacer
+from tests.doubles.nginx import free_ports, nginx
+from tests.patience import PATIENCE_S
+
+MONITOR = Monitor("http", "192.0.2.1", 80)
+LIMITED = Reason("status", status=503)
+CONFIG = """
+limit_req_zone $binary_remote_addr zone=one:1m rate=10r/s;
+server {{
+  listen 127.0.0.1:{port}; limit_req zone=one;
+  location = /login {{ empty_gif; }}
+  location = /moved {{ root /nonexistent; error_page 404 =302 http://127.0.0.1:{port}/login; }}
+}}
+"""
+
+
+def paced() -> RequestPacer:
+    pacer = RequestPacer()
+    pacer.note_failure(MONITOR, LIMITED, 0.0)
+    return pacer
+
+
+def test_only_a_server_that_may_have_a_limit_is_paced() -> None:
+    pacer, other = paced(), Monitor("http", "192.0.2.2", 80)
+    pacer.note_failure(other, Reason("status", status=502), 0.0)
+    assert [pacer.take_turn(other, 0.0) for _ in range(2)] == [0, 0]
+    assert [pacer.take_turn(MONITOR, 5.0) for _ in range(2)] == [0, GAP_S]
+
+
+def test_no_request_waits_longer_than_a_second() -> None:
+    pacer = paced()
+    assert [pacer.take_turn(MONITOR, 0.0) for _ in range(6)] == [0.25, 0.5, 0.75, 1.0, 0, 0]
+
+
+def test_refused_connection_is_confirmed_without_a_wait() -> None:
+    pacer = paced()
+    pacer.note_failure(MONITOR, Reason("refused"), 0.01)
+    assert pacer.take_turn(MONITOR, 0.06) == 0
+
+
+@pytest.mark.parametrize(("requests", "is_paced"), [(1, False), (2, True)])
+def test_pacing_lasts_while_it_is_needed(requests: int, is_paced: bool) -> None:
+    pacer = paced()
+    for _ in range(requests):
+        pacer.take_turn(MONITOR, PACED_S - 1)
+    assert pacer.is_paced(MONITOR, PACED_S + 1) == is_paced
+    pacer.forget_expired(PACED_S + 1)
+    assert bool(pacer.servers) == is_paced
+
+
+async def test_redirect_passes_nginx_limit_without_a_burst(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    monitor = Monitor("http", "127.0.0.1", port, "/moved", timeout_s=30)
+    prober = Prober("a", keep_alive_s=0.1)
+
+    async def deliver(_: Report) -> None:
+        if prober.counts.good:
+            scope.cancel()
+
+    with nginx(tmp_path, CONFIG.format(port=port)), trio.fail_after(PATIENCE_S):
+        lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
+        assert (await check_endpoints_once([lb])).failed == ()
+        with trio.CancelScope() as scope:
+            await prober.run(deliver, Watchable(MonitorList((monitor,))))
+    assert scope.cancelled_caught
