@@ -8,7 +8,7 @@ from dataclasses import replace
 from dnslb.config.errors import describe_found
 from dnslb.config.kubernetes_source import K8S
 from dnslb.errors import InvalidValue
-from dnslb.model.cname import to_target
+from dnslb.model.cname import APEX_ADVICE, to_target
 from dnslb.model.loadbalancer import Endpoint, EndpointSource, LoadBalancer, cname_endpoint
 from dnslb.model.names import plain_name
 
@@ -48,9 +48,8 @@ def find_errors(
     ``zones`` has the zones that the configuration lists. The apex of any other zone is refused when
     the provider is read.
     """
-    if name in zones:
-        advice = 'remove record = "CNAME" to publish addresses instead'
-        yield "record", f"{name} is the apex of its zone, which cannot be a CNAME; {advice}"
+    if name in zones and table.get("proxied") is not True:
+        yield "record", f"{name} is the apex of its zone, which cannot be a CNAME; {APEX_ADVICE}"
     for key, (harmless, why) in _UNSUPPORTED.items():
         if key in table and table[key] != harmless:
             yield key, f'cannot be used with record = "CNAME": {why}'

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.explanations import join_limited
 from dnslb.decide.zones.zone import ZoneState
-from dnslb.model.cname import ADDRESS_RTYPES, CNAME
+from dnslb.model.cname import ADDRESS_RTYPES, APEX_ADVICE, CNAME
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import StatusAlert
@@ -41,9 +41,9 @@ def type_conflicts(lb: LoadBalancer, zone: ZoneState) -> list[StatusAlert] | Non
             step += '; to fail over between host names instead, set record = "CNAME"'
     elif (blocker := zone.blockers.get(key)) is not None and blocker.is_conflict:
         return []
-    elif name == zone.name:
+    elif name == zone.name and not (name in zone.proxied or (lb.policy.proxied and alias is None)):
         text = "is the apex of its zone, where a CNAME is not allowed"
-        step = 'remove record = "CNAME" to publish addresses instead'
+        step = APEX_ADVICE
     elif any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
         text = "is configured as a CNAME but has address records"
         step = (

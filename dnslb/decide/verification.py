@@ -81,7 +81,7 @@ class PropagationTracker:
         self._written_mono = now.mono
         expected = self._expected.setdefault(zone.name, {})
         for key, plan_id in plans.items():
-            if key.name not in zone.proxied:
+            if key.name not in zone.behind_proxy:
                 expected[key] = ExpectedRRset(
                     key, zone.rrsets.get(key), plan_id, now.mono, now.wall
                 )
@@ -101,7 +101,7 @@ class PropagationTracker:
         confirmed = [
             ExpectedRRset(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
             for key, plan_id in plans.items()
-            if key.name in zone.proxied
+            if key.name in zone.behind_proxy
         ]
         for one in confirmed:
             self._journal.count("published")
@@ -207,7 +207,7 @@ class PropagationTracker:
                 lb = self._settings.by_name.get(key.name)
                 if key in expected or lb is None or key.rtype not in lb.rtypes:
                     continue
-                if key.name in zone.proxied:
+                if key.name in zone.behind_proxy:
                     continue
                 if (known := owned.get(key)) is None or matches_our_write(rrset, known):
                     expected[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
@@ -221,7 +221,7 @@ class PropagationTracker:
         """
         expected = self._expected[zone.name]
         for key, one in list(expected.items()):
-            if zone.rrsets.get(key) != one.rrset or key.name in zone.proxied:
+            if zone.rrsets.get(key) != one.rrset or key.name in zone.behind_proxy:
                 del expected[key]
                 self._changed.add(zone.name)
 

@@ -110,6 +110,7 @@ class _StoredZoneRead(msgspec.Struct, omit_defaults=True):
     wildcards: dict[str, Wildcard] = {}
     calls: int = 1
     needs_test_write: bool = False
+    is_proxy_paused: bool = False
     attributes: list[tuple[RRsetKey, RecordAttributes]] = []
 
 
@@ -207,6 +208,7 @@ def _encode_event(event: Event) -> tuple[str, object]:
                 reading.serial_fell,
                 blockers=_grouped(reading.blockers),
                 proxied=sorted(reading.proxied),
+                is_proxy_paused=reading.is_proxy_paused,
                 wildcards=dict(reading.wildcards),
                 calls=reading.calls,
                 needs_test_write=reading.needs_test_write,
@@ -267,6 +269,7 @@ def _decode_event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneResul
             read.cnames,
             hidden=frozenset(read.hidden),
             proxied=frozenset(read.proxied),
+            is_proxy_paused=read.is_proxy_paused,
             shows_marker=read.shows_marker,
             marker=read.marker,
             serial_fell=read.serial_fell,

@@ -14,6 +14,10 @@ from dnslb.model.fingerprint import record
 from dnslb.model.names import to_name
 
 CNAME = "CNAME"
+APEX_ADVICE = (
+    'remove record = "CNAME" to publish addresses instead; at Cloudflare, you can also proxy the '
+    "record (proxied = true creates it that way)"
+)
 ADDRESS_RTYPES = ("A", "AAAA")
 MANAGED_RTYPES = (*ADDRESS_RTYPES, CNAME)
 """All record types that a load balancer can publish."""

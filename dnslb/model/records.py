@@ -92,6 +92,8 @@ class ZoneReading:
     proxied: frozenset[str] = frozenset()
     """The names for which the name servers return the service's proxy, so that no DNS query can
     verify their records."""
+    is_proxy_paused: bool = False
+    """Whether the name servers return the records of the ``proxied`` names after all."""
     attributes: Mapping[RRsetKey, RecordAttributes] = field(default_factory=dict)
     """The attributes of the records in ``rrsets``, if the service has any."""
     calls: int = 1
@@ -222,7 +224,8 @@ class Plan:
                 f"the plan for {self.zone} changes {key}, which is not an A, AAAA or CNAME record"
             )
         if key.rtype == CNAME and change.after is not None:
-            if key.name == self.zone:
+            # A service with a proxy serves addresses for a proxied CNAME, even at the apex.
+            if key.name == self.zone and not (change.proxied or change.before):
                 raise PlanRefused(f"the plan for {self.zone} puts a CNAME at the zone apex")
             if len(change.after.values) != 1:
                 raise PlanRefused(f"the plan for {self.zone} needs exactly one target for {key}")

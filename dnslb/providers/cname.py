@@ -36,6 +36,11 @@ def cname_conflict(name: str, zone: str, rtypes: Iterable[str]) -> Blocker | Non
             f"use a name inside the zone, such as www.{zone}, or publish addresses instead",
             is_conflict=True,
         )
+    return other_records_conflict(name, rtypes)
+
+
+def other_records_conflict(name: str, rtypes: Iterable[str]) -> Blocker | None:
+    """Return why a CNAME cannot coexist with the records of ``rtypes`` at ``name``; else None."""
     others = sorted(set(rtypes) - ALLOWED_BESIDE_CNAME)
     if not others:
         return None

@@ -19,7 +19,12 @@ from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import Change, RecordAttributes, RRset, RRsetKey, WriteReceipt
 from dnslb.model.wildcards import Wildcard
 from dnslb.providers import marker
-from dnslb.providers.cname import cname_conflict, conflict_error, stored_target
+from dnslb.providers.cname import (
+    cname_conflict,
+    conflict_error,
+    other_records_conflict,
+    stored_target,
+)
 from dnslb.providers.readiness_trial import block_names, refused_changes, trial_withdrawal
 
 VALUE_SHOWN_MAX = 60
@@ -66,6 +71,8 @@ class ZoneContents:
     """The names whose traffic the service proxies; see `ZoneReading.proxied`."""
     no_cname: Mapping[str, Blocker] = field(default_factory=dict)
     """Names at which no CNAME may be written, for a reason that ``records`` do not show."""
+    proxies_apex: bool = False
+    """Whether the apex may have a proxied CNAME, for which the service returns addresses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +191,13 @@ class ZoneSnapshot:
 
     def cname_conflict(self, name: str) -> Blocker | None:
         """Return why ``name`` cannot hold a CNAME, or None if it can."""
-        conflict = cname_conflict(name, self.zone, self.rtypes.get(name, ()))
+        rtypes = self.rtypes.get(name, set())
+        may_be_proxied = name in self.contents.proxied or CNAME not in rtypes
+        if name == self.zone and self.contents.proxies_apex and may_be_proxied:
+            # Clients never see this CNAME, so only address records are in its way.
+            conflict = other_records_conflict(name, rtypes.intersection(ADDRESS_RTYPES))
+        else:
+            conflict = cname_conflict(name, self.zone, rtypes)
         if conflict is not None and name != self.zone:
             # Prefer the service's own reason, because its fix may have to come first.
             conflict = self.contents.refused.get(name, conflict)

@@ -93,3 +93,9 @@ def test_apex_of_a_listed_zone_is_an_error(loader: Loader):
     provider = f'[provider.a]\ntype = "file"\nfile-dir = "{loader.directory}"\n'
     (problem,) = loader.problems(f'{provider}zones = ["www.example.org"]\n{HEAD}{ONE}')
     assert "is the apex of its zone" in problem
+
+
+def test_proxied_cname_is_allowed_at_the_apex_of_a_listed_zone(loader: Loader):
+    provider = 'owner-id = "o"\n[provider.a]\ntype = "cloudflare"\ncloudflare-token = "token"\n'
+    config = loader.load(f'{provider}zones = ["www.example.org"]\n{HEAD}proxied = true\n{ONE}')
+    assert config.loadbalancers[0].policy.is_cname

@@ -42,6 +42,8 @@ async def read_cnames(provider: Provider, *names: str) -> ZoneReading:
 class CnameSuite:
     coexists = True
     """Whether another writer can put a TXT record beside a CNAME."""
+    proxies_apex = False
+    """Whether the apex may have a proxied CNAME, so that a read does not block it."""
 
     async def test_cname_is_created_switched_and_deleted(self, bench: ProviderBench) -> None:
         provider, foreign = bench.provider, await bench.foreign()
@@ -91,6 +93,12 @@ class CnameSuite:
         foreign = await bench.foreign()
         reading = await read_cnames(provider, ZONE, API, NEW, ALIAS)
         causes = {ZONE: "is the apex", API: "has A records", NEW: "has TXT records"}
+        if self.proxies_apex:
+            del causes[ZONE]
+            with pytest.raises(PlanRefused, match="apex"):  # This plan does not ask for the proxy.
+                await carry_out(
+                    provider, plan_for(reading, {RRsetKey(ZONE, "CNAME"): cname(FIRST, ZONE)})
+                )
         assert set(reading.blockers) == {(name, "CNAME") for name in causes}
         for key, blocker in reading.blockers.items():
             assert blocker.is_conflict

@@ -13,6 +13,8 @@ __all__ = ["bench"]
 
 
 class TestCloudflare(ProviderSuite, FenceSuite, CnameSuite, ConvergenceSuite):
+    proxies_apex = True
+
     async def mark(self, bench: FenceBench, token: FencingToken) -> None:
         assert isinstance(bench, CloudflareBench)
         bench.mark(token)

@@ -6,11 +6,13 @@ from typing import Any
 
 import pytest
 
-from dnslb.decide.events_and_actions import ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from dnslb.errors import ProviderConflict
+from dnslb.model.records import Failure, WriteOutcome
 from tests.conformance.convergence import A, B, C, Driven
 from tests.conformance.provider import WWW, ZONE
-from tests.decide.world import balancer
+from tests.decide.world import balancer, endpoint
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.providers.cloudflare_stage import CloudflareBench, bench
 
@@ -152,3 +154,61 @@ async def test_proxy_turned_on_since_the_last_read_is_noticed_by_the_write(
     assert api.at(WWW, "proxied") == {B: (True,)}
     assert driven.world.status.zones[ZONE].proxied == {WWW}
     assert [one.proxied for one in driven.world.state.checkpoint.owned.values()] == [True]
+
+
+async def test_ttl_applies_to_a_proxied_name_in_a_paused_zone(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.zones[0]["paused"] = True
+    api.add(WWW, A, proxied=True)
+    api.add(WWW, B, proxied=True)
+    driven = await start(bench, A, B, ttl=60)
+    await driven.vote(A, "down")
+    status = driven.world.status
+    assert status.zones[ZONE].proxied == frozenset()
+    assert [(one.state, one.ttl_before) for one in status.changes] == [("applied", 300)]
+    await driven.vote(A, "up")
+    await driven.assert_quiet_minute(writes=2)
+    assert api.at(WWW, "proxied") == {A: (True,), B: (True,)}
+
+
+async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.add(WWW, A, proxied=True)
+    api.add(WWW, B, proxied=True)
+    driven = await start(bench, A, B)
+    api.zones[0]["paused"] = True
+    assert driven.world.command("drain", A).ok
+    plan = driven.world.waiting[0]
+    with pytest.raises(ProviderConflict, match="was paused"):
+        await driven.answer()
+    await driven.feed(WriteEnded(WriteOutcome(plan, Failure("conflict", "was paused"))))
+    await driven.wait(2)
+    assert list(api.at(WWW)) == [B]
+    assert driven.world.status.zones[ZONE].proxied == frozenset()
+
+
+@pytest.mark.parametrize(
+    ("existing", "configured", "is_managed"),
+    [(True, None, True), (None, True, True), (None, False, False), (False, True, False)],
+)
+async def test_cname_at_the_apex_fails_over_only_if_it_is_proxied(
+    bench: CloudflareBench,
+    api: Cloudflare,
+    existing: bool | None,
+    configured: bool | None,
+    is_managed: bool,
+) -> None:
+    api.put(ZONE, "A", 0, ())
+    api.add(ZONE, "mail.example.net", type="MX")
+    if existing is not None:
+        api.add(ZONE, "one.example", type="CNAME", proxied=existing)
+    before = api.at(ZONE, "proxied")
+    targets = (endpoint(f"tcp://{A}:80", "one.example."), endpoint(f"tcp://{B}:80", "two.example."))
+    lb = balancer(ZONE, *targets, record="CNAME", proxied=configured)
+    driven = await Driven(bench.provider, lb).start()
+    await driven.vote(A, "down")
+    switched = {"mail.example.net": (False,), "two.example": (True,)}
+    assert api.at(ZONE, "proxied") == (switched if is_managed else before)
+    assert any("apex" in one.sentence for one in driven.world.status.attention) != is_managed

@@ -4,21 +4,28 @@ from __future__ import annotations
 
 from typing import Literal
 
-from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.cname import APEX_ADVICE, MANAGED_RTYPES
 from dnslb.model.loadbalancer import Policy
 from dnslb.model.records import RRsetKey, ZoneReading
 
 
 def proxy_finding(
     reading: ZoneReading, name: str, policy: Policy
-) -> tuple[Literal["ok", "warning"], str] | None:
+) -> tuple[Literal["ok", "warning", "error"], str] | None:
     """Return the level and the text of the finding about the proxy setting of ``name``, if any."""
     exists = any(RRsetKey(name, rtype) in reading.rrsets for rtype in MANAGED_RTYPES)
+    if name in reading.proxied and reading.is_proxy_paused:
+        return "warning", (
+            "is proxied, but its zone is paused at Cloudflare, so DNS shows the addresses of your "
+            "servers, and a failover waits for the TTL of 300 s"
+        )
     if name in reading.proxied:
         return "ok", (
             "is behind Cloudflare's proxy, and dnslb keeps it there. Changes are verified "
             "through the API, and a failover does not wait for a TTL"
         )
+    if name == reading.zone and policy.is_cname and not policy.proxied:
+        return "error", f"is the apex of its zone, which cannot be a CNAME; {APEX_ADVICE}"
     if exists and policy.proxied:
         return "warning", (
             "is not proxied, so DNS shows the addresses of your servers. dnslb applies "

@@ -67,6 +67,7 @@ class ZoneState:
     no effect.
     """
     proxied: frozenset[str] = frozenset()
+    is_proxy_paused: bool = False
     names_read: frozenset[str] = frozenset()
     basis: object = None
     """The provider's opaque version of the zone, which is passed back with each write."""
@@ -155,6 +156,11 @@ class ZoneState:
     """
     blocked_readings: int = 0
     """The number of consecutive reads in which the readiness check found a problem."""
+
+    @property
+    def behind_proxy(self) -> frozenset[str]:
+        """The names whose records clients neither receive nor cache, because a proxy is active."""
+        return frozenset() if self.is_proxy_paused else self.proxied
 
     def on_lease_acquired(self, read_after_mono: float) -> None:
         """Prepare the zone for a new lease: its ownership marker must be claimed, and the zone read
@@ -250,7 +256,8 @@ class ZoneState:
         known = (self.names_read, self.rrsets, self.cnames, self.hidden)
         if self.wildcards != reading.wildcards or self.proxied != reading.proxied:
             return False
-        if self.needs_test_write != reading.needs_test_write:
+        flags = (self.needs_test_write, self.is_proxy_paused)
+        if flags != (reading.needs_test_write, reading.is_proxy_paused):
             return False
         is_in_doubt = self.stale or self.missing or self.serial_fell or reading.serial_fell
         return not (is_in_doubt or self.came_from or self.unanswered) and known == (
@@ -270,7 +277,7 @@ class ZoneState:
         self.cnames = dict(reading.cnames)
         self.wildcards = dict(reading.wildcards)
         self.hidden = reading.hidden
-        self.proxied = reading.proxied
+        self.proxied, self.is_proxy_paused = reading.proxied, reading.is_proxy_paused
         self.names_read = reading.names
         self.basis = reading.basis
         self.serial_fell = reading.serial_fell
@@ -475,6 +482,6 @@ class ZoneState:
             is_answered=self.is_answered,
             silent=self.silent,
             unsure=frozenset(key.name for key in (*self.keys_in_flight(), *self.unanswered)),
-            proxied=self.proxied,
+            proxied=self.behind_proxy,
             blockers=self.all_blockers(settings),
         )

@@ -8,14 +8,18 @@ from dataclasses import replace
 from functools import partial
 from math import inf
 
+import trio
+
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.lease import FencingToken
 from dnslb.model.names import is_within, marker_name
 from dnslb.model.rate_limit import RateLimit
 from dnslb.model.readiness import Blocker, WriteBlocked
-from dnslb.model.records import RRsetKey, ZoneReading
+from dnslb.model.records import Plan, RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
 from dnslb.net.file_io_timeouts import SecretFile
+from dnslb.ports import PreparedWrite
 from dnslb.providers import http_api
 from dnslb.providers.call_budget import CallBudget
 from dnslb.providers.cloudflare import batch as batches
@@ -23,7 +27,13 @@ from dnslb.providers.cloudflare.api import TAGS_REFUSED, CloudflareApi, Record, 
 from dnslb.providers.generic_provider import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX, AsyncCache
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
-from dnslb.providers.hosted.zone_choice import CacheByKey, Candidate, refreshing_zone, unless_denied
+from dnslb.providers.hosted.zone_choice import (
+    SIDE_CHECK_S_MAX,
+    CacheByKey,
+    Candidate,
+    refreshing_zone,
+    unless_denied,
+)
 from dnslb.providers.http_dump import Dump
 from dnslb.providers.readiness_trial import block_names
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
@@ -278,6 +288,7 @@ def _listing(records: Sequence[Record], calls: int) -> Listing:
         },
         proxied=proxied,
         calls=calls,
+        proxies_apex=True,
     )
 
 
@@ -289,6 +300,8 @@ class CloudflareProvider(HostedProvider):
     ) -> None:
         super().__init__(service, owner_id, LIMIT, ttl_min=batches.TTL_S_MIN, clock=clock)
         self._cloudflare = service
+        self._was_paused: dict[str, bool] = {}
+        """For each zone with proxied names, whether its last read reported it as paused."""
 
     async def find_zone(self, name: str) -> str | None:
         if await super().find_zone(name) is None:
@@ -305,7 +318,7 @@ class CloudflareProvider(HostedProvider):
         scan: bool = False,
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
-        """Read the names, and report if the zone is not active at Cloudflare.
+        """Read the names, and report if the zone is paused or not active at Cloudflare.
 
         For a proxied name, DNS queries would not reveal that the zone is inactive.
         """
@@ -314,10 +327,16 @@ class CloudflareProvider(HostedProvider):
         found = await self._cloudflare.zone(zone)
         try:
             age_s_max = ACTIVE_AGE_S_MAX if found.status == "active" else ZONE_HIT_AGE_S_MAX
+            if reading.proxied:
+                # Once a pause ends, DNS shows the proxy instead of the records that dnslb expects.
+                age_s_max = ZONE_MISS_AGE_S_MAX if found.paused else ZONE_HIT_AGE_S_MAX
             found = await self._cloudflare.zone(zone, age_s_max)
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
             log.warning("could not check that the zone %s is still active: %s", zone, error)
+        reading = replace(reading, is_proxy_paused=found.paused)
+        if reading.proxied or zone in self._was_paused:
+            self._was_paused[zone] = found.paused
         if found.status == "active":
             return reading
         inactive = Blocker(
@@ -326,6 +345,31 @@ class CloudflareProvider(HostedProvider):
             "delegate the zone to the name servers that Cloudflare's dashboard lists",
         )
         return replace(reading, blockers={**block_names(names, inactive), **reading.blockers})
+
+    async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
+        """Prepare the write. Before a drain, check that the zone was not paused or resumed.
+
+        That decides whether the operator must wait for a TTL before stopping the server.
+        """
+        is_drain = any(change.cause == "operator" and change.withdrawn for change in plan.changes)
+        was_paused = self._was_paused.get(plan.zone)
+        if is_drain and was_paused is not None and await self._is_paused(plan.zone) != was_paused:
+            raise ProviderConflict(
+                f"the zone {plan.zone} was {'resumed' if was_paused else 'paused'} at Cloudflare "
+                "since dnslb read it, so it will be read again before the update"
+            )
+        return await super().prepare(plan, token)
+
+    async def _is_paused(self, zone: str) -> bool:
+        """Return whether the zone is paused now, or as last seen if Cloudflare does not respond."""
+        known = await self._cloudflare.zone(zone)
+        try:
+            with trio.move_on_after(SIDE_CHECK_S_MAX):
+                if (await self._cloudflare.api.zone(zone, known.id)).paused != known.paused:
+                    known = await self._cloudflare.zone(zone, 0.0)
+        except ProviderError as error:
+            log.warning("could not check whether the zone %s is paused: %s", zone, error)
+        return known.paused
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the host names of the zone's name servers; none if the token cannot read them."""

@@ -23,6 +23,7 @@ class _NameRecords:
     records: list[ServiceRecord] = field(default_factory=list)
     refused: Blocker | None = None
     is_proxied: bool = False
+    proxies_apex: bool = False
 
 
 @dataclass(slots=True)
@@ -39,7 +40,9 @@ class _Fetched:
 
     def add(self, listing: Listing, complete: Iterable[str]) -> None:
         found = {
-            name: _NameRecords([], listing.refused.get(name), name in listing.proxied)
+            name: _NameRecords(
+                [], listing.refused.get(name), name in listing.proxied, listing.proxies_apex
+            )
             for name in complete
         }
         for record in listing.records:
@@ -150,4 +153,5 @@ class HostedReader:
             len(records) + 1 if fetched.whole is None else len(fetched.whole.records),
             refused={name: one.refused for name, one in found.items() if one.refused is not None},
             proxied=frozenset(name for name, one in found.items() if one.is_proxied),
+            proxies_apex=any(one.proxies_apex for one in found.values()),
         )
