@@ -78,6 +78,14 @@ class NoLeader(CommandRefused):
     """The command requires the leader, and no leader is known; nothing was changed."""
 
 
+class CommandInDoubt(CommandRefused):
+    """A command failed, but unlike with other refusals, it may have been applied."""
+
+
+class WaitInterrupted(CommandInDoubt, NoLeader):
+    """The leader was lost during a command with ``--wait``; a retry can continue the wait."""
+
+
 class HistoryUnavailable(DnslbError):
     """The journal has no history for the requested time."""
 

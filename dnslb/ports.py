@@ -8,6 +8,7 @@ from typing import Protocol, TypeVar
 from dnslb.errors import ProviderError
 from dnslb.model.availability import Timelines
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView
+from dnslb.model.command_stamp import Stamp
 from dnslb.model.current_time import Now
 from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease, Takeover
@@ -195,6 +196,12 @@ class Operations(Protocol):
 
         The revision is the total number of entries written, so a reader can tell how many it
         missed.
+        """
+
+    async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
+        """Return the leader's stamp for a command that was issued ``age_s`` ago.
+
+        Returns None if no leader is found within ``timeout_s``, or if it runs an older release.
         """
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:

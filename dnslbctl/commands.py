@@ -90,7 +90,7 @@ def perform(
 ) -> int:
     """Send one command to the daemon and print the outcome."""
     fields = {} if delete is None else {"delete": delete}
-    show_reply(session, send_command(session, kind, subjects, wait=False, **fields))
+    show_reply(session, send_command(session, kind, subjects, wait=False, issued=None, **fields))
     return 0
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from dnslbctl import output, prompt, streams
 from dnslbctl.client import Denied, Failed, Refused, query
 from dnslbctl.command_request import send_command, show_reply
+from dnslbctl.issued_command import IssuedCommand
 from dnslbctl.name_matching import is_endpoint, resolve_partial_name
 from dnslbctl.session import CommandSession
 
@@ -125,10 +126,11 @@ def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
     With --wait, all are applied before waiting for any, so that their TTLs elapse together.
     """
     sentences: list[str] = []
+    issued = {subject: IssuedCommand(session.elapsed_s) for subject in subjects}
     for wait in (False, True) if session.call.has("--wait") else (False,):
         for index, subject in enumerate(subjects):
             try:
-                reply = send_command(session, kind, [subject], wait=wait)
+                reply = send_command(session, kind, [subject], wait=wait, issued=issued[subject])
             except Failed as error:
                 applied, skipped = (
                     (subjects, []) if wait else (subjects[:index], subjects[index + 1 :])

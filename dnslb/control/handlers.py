@@ -28,6 +28,7 @@ from dnslb.api.version import (
 )
 from dnslb.control import serializers
 from dnslb.control.access_policy import AccessDenied, AccessPolicy
+from dnslb.control.command_intake import run_command
 from dnslb.control.command_preview import PreviewBuilder, find_targets
 from dnslb.control.history.load_recent_changes import append_older_changes, load_recent_changes
 from dnslb.control.history.queries import HistoryQueries, HistoryResult
@@ -64,7 +65,7 @@ from dnslb.model.cluster import Backup
 from dnslb.model.names import plain_name, to_qualified_name
 from dnslb.model.operator_commands import CommandReply
 from dnslb.model.status import LoadBalancerView, LogEntry, Status
-from dnslb.net.clock import Clock
+from dnslb.net.clock import Clock, mono_s
 from dnslb.net.http.messages import EVENTS, HttpError, Response, Routes, ServerRequest
 from dnslb.net.listeners import PeerIdentity
 from dnslb.ports import Cluster, Operations
@@ -73,6 +74,7 @@ WATCHERS_MAX = 32
 FOLLOW_HEARTBEAT_S = 1.0
 NAME_LOOKUP_S = 1.0
 NAMES_MAX = 256
+STAMP_S_MAX = 0.5
 JSON_LINES = "application/x-ndjson"
 _KINDS = {400: "bad-request", 404: "not-found", 405: "bad-request", 409: "refused", 503: "busy"}
 
@@ -121,6 +123,7 @@ class ControlHandlers:
                 ("GET", f"{PREFIX}/availability"): self.availability,
                 ("GET", f"{PREFIX}/snapshot"): self.snapshot,
                 ("GET", f"{PREFIX}/watch"): self.watch,
+                ("GET", f"{PREFIX}/stamp"): self.stamp,
                 ("POST", f"{PREFIX}/preview"): self.preview,
                 ("POST", f"{PREFIX}/commands"): self.command,
                 ("POST", f"{PREFIX}/raft"): self.raft,
@@ -405,20 +408,24 @@ class ControlHandlers:
                 raise Malformed(str(error)) from error
         return self._json(told)
 
+    async def stamp(self, request: ServerRequest) -> Response:
+        """Return the stamp for a command that the client is about to send, or null."""
+        stamp = await self._operations.stamp(0.0, STAMP_S_MAX)
+        return self._json({"stamp": stamp and stamp.to_text()})
+
     async def command(self, request: ServerRequest) -> Response:
+        arrived_mono = mono_s()
         by = await self._client_name(request.peer)
         command, timeout_s = parse_command(request.body, by, self._clock.now().wall)
-        dry, cluster = self._operations.status.value.dry_run, self._cluster.view()
-        if cluster.leader is None and not dry:
-            sentence = "no leader is known, so the command cannot run; nothing was changed"
-            if cluster.role == "removed":
-                sentence = (
-                    "this instance was removed from its cluster, so nothing was changed; "
-                    "run the command on a current member"
-                )
-            return self._leader_error(NoLeader(sentence))
         try:
-            reply = await self._operations.perform(command, timeout_s)
+            reply = await run_command(
+                request,
+                command,
+                timeout_s,
+                arrived_mono=arrived_mono,
+                operations=self._operations,
+                cluster=self._cluster,
+            )
         except (NoLeader, NotLeader) as error:
             return self._leader_error(error)
         except CommandRefused as error:

@@ -6,12 +6,15 @@ Unknown keys are rejected, so that a mistyped ``expires_at`` cannot create a per
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Iterator, Mapping, Sequence
 
 from dnslb.api import codec
 from dnslb.api.codec import Malformed
 from dnslb.api.text import without_joiners
+from dnslb.errors import InvalidValue
 from dnslb.model.cluster import ClusterCommand
+from dnslb.model.command_stamp import Stamp
 from dnslb.model.operator_commands import COMMAND_KINDS, Command, CommandKind
 
 TEXT_LENGTH_MAX = 1000
@@ -26,6 +29,8 @@ PREVIEWABLE_KINDS = ("drain", "force-up", "force-down", "clear", "approve", "dro
 """The command kinds that can be previewed."""
 TIMEOUT_DEFAULT_S = 30.0
 TIMEOUT_S_MAX = 3600.0
+_AGE_S_MAX = 1e9
+_COMMAND_ID = re.compile(r"[0-9A-Za-z-]{0,64}")
 _KEYS = frozenset(
     (
         *("kind", "subjects", "reason", "lb", "expires_at", "for_seconds"),
@@ -53,6 +58,21 @@ def parse_command(body: bytes, by: str, wall_s: float) -> tuple[Command, float]:
     Raises `Malformed` if the request is invalid.
     """
     return _to_command(_object(body), by, wall_s)
+
+
+def parse_order_parameters(parameters: Mapping[str, str]) -> tuple[str, Stamp | None, float]:
+    """Return a command's id, stamp and age in seconds. Raises `Malformed` if one is invalid.
+
+    They are query parameters because older releases ignore those, but reject unknown keys.
+    """
+    id_, text = parameters.get("id", ""), parameters.get("stamp")
+    if not _COMMAND_ID.fullmatch(id_):
+        raise Malformed("id: expected at most 64 letters, digits and hyphens")
+    try:
+        stamp = None if text is None else Stamp.from_text(text)
+    except InvalidValue as error:
+        raise Malformed(f"stamp: {error}; expected the value from GET /v1/stamp") from error
+    return id_, stamp, min(parse_count_parameter(parameters, "age_ms") / 1000, _AGE_S_MAX)
 
 
 def parse_preview_request(body: bytes, wall_s: float) -> list[list[Command]]:
@@ -101,6 +121,7 @@ def _to_command(fields: Mapping[str, object], by: str, wall_s: float) -> tuple[C
         insist=_flag(fields, "insist"),
         delete=_flag(fields, "delete"),
         wait=_flag(fields, "wait"),
+        for_s=_number(fields, "for_seconds"),
     )
     if command.wait and kind not in ("drain", "clear"):
         raise Malformed("wait: only drain and clear can wait for DNS propagation")

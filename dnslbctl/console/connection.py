@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from dnslbctl.client import PROBE_S, Client, Refused, Reply
+from dnslbctl.issued_command import IssuedCommand
 
 T = TypeVar("T")
 
@@ -54,6 +55,9 @@ class DaemonConnection:
         if self._read_only:
             raise Refused("this console is read-only")
         client = self._client
+        if target == "/commands":
+            issued = IssuedCommand()
+            return await _in_thread(lambda: issued.post(client, value, wait_s))
         return await _in_thread(lambda: client.post(target, value, wait_s))
 
     async def watch(self) -> AsyncGenerator[dict[str, Any], None]:

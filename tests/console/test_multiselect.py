@@ -57,9 +57,9 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
 
     with patch.object(daemon.shown, "perform", perform):
         drive(daemon.path, hand)
-    found = sorted((replace(command, by="") for command, _ in daemon.shown.commands), key=str)
+    found = sorted((replace(one, by="", id="") for one, _ in daemon.shown.commands), key=str)
     assert found == [
-        Command("drain", (subject,), "", "disk swap", lb, WALL + 7200)
+        Command("drain", (subject,), "", "disk swap", lb, WALL + 7200, for_s=7200)
         for subject, lb in ((WWW, "www.example.org"), (MAIL, "mail.example.org"))
     ]
 

@@ -139,7 +139,7 @@ def test_command_is_sent_as_entered_and_can_be_corrected_if_refused(daemon: Daem
 
     drive(daemon.path, hand)
     assert {timeout_s for _, timeout_s in daemon.shown.commands} == {30.0}
-    found = [replace(command, by="") for command, _ in daemon.shown.commands]
+    found = [replace(one, by="", id="", for_s=None) for one, _ in daemon.shown.commands]
     assert found == [
         command for _, command in ORDERS for _ in range(2 if command in refused else 1)
     ]
@@ -177,8 +177,8 @@ def test_lost_response_is_not_reported_as_success(
                     await order(hands)
                     await hands.until_shown("the command may or may", "been executed", "Close")
                     await back(hands)
-                sent = [first for first in between.requests if "/commands" in first]
-                assert sent == ["POST /v1/commands HTTP/1.0\r\n"] * len(orders), "each once"
+                sent = [one.partition("?")[0] for one in between.requests if "/commands" in one]
+                assert sent == ["POST /v1/commands"] * len(orders), "each once"
 
             await driven(between.path, hand)
 

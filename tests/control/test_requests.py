@@ -43,6 +43,7 @@ def test_command_with_all_fields_is_parsed() -> None:
         lb="www.example.org",
         expires_wall=1060.0,
         insist=True,
+        for_s=60.0,
     )
     assert timeout_s == 5.0
 

@@ -187,7 +187,7 @@ def test_invalid_redirect_is_an_error_without_traceback(
     answer: bytes, said: str, tried: Tried
 ) -> None:
     with answering(b"HTTP/1.1 421 X\r\n\r\n", answer) as address:
-        code, err = tried.refused("--address", address, "sync")
+        code, err = tried.refused("--address", address, "reload")
     assert code in (1, 3)
     assert said in err
     assert "Traceback" not in err

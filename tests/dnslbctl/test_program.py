@@ -170,6 +170,8 @@ def test_commands_arrive_as_they_were_given(daemon: Daemon, words: str, command:
         command.expires_wall,
         command.insist,
         command.delete,
+        for_s=command.expires_wall and command.expires_wall - WALL,
+        id=found.id,
     )
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from dnslb.control.serializers import InstanceInfo
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
+from dnslb.model.command_stamp import Stamp
 from dnslb.model.current_time import Now
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report, Verdict, VerdictState
 from dnslb.model.lease import FencingToken, Lease
@@ -199,6 +200,8 @@ class Shown:
     members: ClusterView = ALONE
     answer: CommandReply | Exception = CommandReply(True, ("done",))
     cluster_answer: ClusterReply | Exception | None = None
+    stamps: Stamp | None = None
+    """The stamp for a command that is issued now."""
     commands: list[tuple[Command, float]] = field(default_factory=list)
     cluster_commands: list[ClusterCommand] = field(default_factory=list)
 
@@ -213,6 +216,10 @@ class Shown:
 
     def say(self, entry: LogEntry, kept_max: int = 1000) -> None:
         self.log.set((*self.log.value, entry)[-kept_max:])
+
+    async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
+        now = self.stamps
+        return now and now._replace(issued_us=now.issued_us - round(age_s * 1e6))
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         self.commands.append((command, timeout_s))

@@ -60,6 +60,14 @@ def is_override_active(status: Status, answer: RespondToCommand) -> bool:
     )
 
 
+def expiry(status: Status, command: Command, answer: RespondToCommand) -> float | None:
+    """Return when the first of the overrides on the command's addresses expires, or None."""
+    orders = [_override_on(status, *one) for one in _affected_addresses(status, answer)]
+    if command.kind != "drain" or not all(orders):
+        return command.expires_wall
+    return min((one.expires_wall for one in orders if one and one.expires_wall), default=None)
+
+
 def _override_on(status: Status, view: LoadBalancerView, address: str) -> Override | None:
     mine = (one.endpoint for one in view.endpoints if one.endpoint.address == address)
     orders = (find_override(status.operator, view.name, endpoint) for endpoint in mine)

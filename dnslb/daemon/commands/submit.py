@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from itertools import count
 
 import trio
@@ -20,9 +21,11 @@ from dnslb.daemon.commands.outcome import (
     is_settled,
     published_of,
 )
+from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
-from dnslb.errors import CommandRefused, NoLeader
+from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, WaitInterrupted
+from dnslb.model.command_stamp import Stamp, earliest
 from dnslb.model.current_time import Now
 from dnslb.model.endpoint_input_parsing import normalize_selector
 from dnslb.model.operator_commands import Command, CommandReply
@@ -83,12 +86,23 @@ class DaemonOperations:
             box.append(answer)
             event.set()
 
+    async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
+        return self._stamp(self._clock.now().boot - age_s)
+
+    def _stamp(self, issued_boot: float) -> Stamp | None:
+        status = self._status.value
+        if status.lease is None:
+            return None
+        return Stamp.make(status.operator.revision, status.lease.token, issued_boot)
+
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run a command, wait for it to take effect in DNS, and describe the result.
 
         Raises `CommandRefused` if the controller rejects the command.
         """
         before, given = published_of(self._status.value), self._clock.now()
+        if command.for_s is not None:
+            command = replace(command, expires_wall=given.wall + command.for_s)
         answer: RespondToCommand | None = None
         limit = f"{round(timeout_s, 1):g} s"
         late: tuple[str, ...] = (f"the change is not fully visible in DNS after {limit}",)
@@ -102,9 +116,11 @@ class DaemonOperations:
                 # startup.
                 with trio.move_on_after(CHECK_S_MAX):
                     await self._status.wait_value(lambda status: status.gate is None)
-            answer = await self._submit(command)
+            # A command that a member of an older release forwarded has no stamp yet.
+            stamp = earliest(command.stamp, self._stamp(given.boot))
+            answer = await self._submit(replace(command, stamp=stamp))
             if not answer.ok:
-                raise CommandRefused(answer.sentence)
+                raise (CommandInDoubt if answer.uncertain else CommandRefused)(answer.sentence)
             found = answer
             if command.wait:
                 return await self._wait_propagated(
@@ -139,14 +155,17 @@ class DaemonOperations:
         """Wait until clients see the command's effect in DNS, or until that is impossible by
         ``deadline``.
 
-        Raises `NoLeader` if this instance loses the lease, so that the new leader can continue.
+        Raises `WaitInterrupted` if this instance loses the lease, so that the new leader can
+        continue.
         """
         done_wall: float | None = None
         why: str | None = None
+        # After a retry, the drain in effect began before this request.
+        command = replace(command, expires_wall=waiting.expiry(self._status.value, command, answer))
         while why is None:
             status, revision = self._status.value, self._status.revision
             if status.lease is None:
-                raise NoLeader(
+                raise WaitInterrupted(
                     "the override was saved, but this instance is no longer the leader; "
                     "repeat the command to keep waiting for DNS"
                 )
@@ -187,7 +206,7 @@ class DaemonOperations:
 
     async def _submit(self, command: Command) -> RespondToCommand:
         if self.stopping:
-            raise CommandRefused("this instance is stopping; nothing was changed")
+            raise NoLeader("this instance is stopping; nothing was changed")
         if len(self._waiting) >= COMMANDS_MAX:
             raise CommandRefused(
                 f"the command was not run because {COMMANDS_MAX} commands are already pending; "
@@ -207,14 +226,12 @@ class DaemonOperations:
 class LeaderOperations:
     """`Operations` for a cluster member: status and log are local, and commands go to the leader.
 
-    ``perform`` routes a command to the leader, which may be this member.
+    ``coordinator`` routes a command to the leader, which may be this member.
     """
 
-    def __init__(
-        self, local: Operations, perform: Callable[[Command, float], Awaitable[CommandReply]]
-    ) -> None:
+    def __init__(self, local: Operations, coordinator: Coordinator) -> None:
         self._local = local
-        self._perform = perform
+        self._coordinator = coordinator
 
     @property
     def status(self) -> Watched[Status]:
@@ -224,5 +241,8 @@ class LeaderOperations:
     def log(self) -> Watched[tuple[LogEntry, ...]]:
         return self._local.log
 
+    async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
+        return await self._coordinator.stamp(age_s, timeout_s, self._local)
+
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
-        return await self._perform(command, timeout_s)
+        return await self._coordinator.perform(command, timeout_s)

@@ -15,11 +15,12 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.election.interfaces import DaemonServices, Successors
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import Backup, MemberAnswers
+from dnslb.model.command_stamp import Stamp
 from dnslb.model.health import Report
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.records import Plan
 from dnslb.model.status import StatusAlert
-from dnslb.ports import Alerts, Cluster, Elector, Fence, Source, StateStore
+from dnslb.ports import Alerts, Cluster, Elector, Fence, Operations, Source, StateStore
 
 
 class Coordinator:
@@ -120,6 +121,13 @@ class Coordinator:
     def could_lead(self) -> bool:
         """Whether this instance would take the lease and write if it were handed over now."""
         return True
+
+    async def stamp(self, age_s: float, timeout_s: float, local: Operations) -> Stamp | None:
+        """Stamp a command where it will run: on ``local`` or on the leader.
+
+        See `dnslb.ports.Operations.stamp`.
+        """
+        return await local.stamp(age_s, timeout_s)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run an operator command, locally or on the leader. Raises `CommandRefused`."""

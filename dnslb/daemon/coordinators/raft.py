@@ -24,12 +24,13 @@ from dnslb.election.raft.transport import dial_tcp
 from dnslb.election.state_directory_monitor import STATE_DIRECTORY
 from dnslb.metrics.families import Counters
 from dnslb.model.cluster import Backup, MemberAnswers
+from dnslb.model.command_stamp import Stamp
 from dnslb.model.health import Report
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.records import Plan
 from dnslb.model.status import StatusAlert
 from dnslb.net.clock import Clock
-from dnslb.ports import Alerts, Fence
+from dnslb.ports import Alerts, Fence, Operations
 
 
 class RaftCoordinator(Coordinator):
@@ -162,6 +163,9 @@ class RaftCoordinator(Coordinator):
     @property
     def could_lead(self) -> bool:
         return not self._member.watch.is_taken
+
+    async def stamp(self, age_s: float, timeout_s: float, local: Operations) -> Stamp | None:
+        return await self._member.router.stamp(age_s, timeout_s)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         return await self._member.perform(command, timeout_s)

@@ -73,6 +73,14 @@ class RaftElector:
         self._resignations = ResignationBackoff()
         self._sleep_scope = trio.CancelScope()
         self._transfer_lock = trio.Lock()
+        self.interruptions = 0
+        """How often the lease was lost, or a leadership transfer was begun."""
+
+    @property
+    def steady_lease(self) -> Lease | None:
+        """The lease, unless it has expired or the leadership is being transferred."""
+        lease = None if self._transfer_lock.locked() else self._published
+        return lease if lease and lease.is_valid_at(self._clock.now().boot) else None
 
     @property
     def _member(self) -> RaftMember:
@@ -84,6 +92,7 @@ class RaftElector:
         if self._publish is not None and lease != self._published:
             if lease is None and self._is_leader_in(self._member.term):
                 self._lease_loss_times.append(self._clock.now().mono)
+            self.interruptions += lease is None
             self._published = lease
             self._publish(lease)
         if self._resigned_term >= 0 and self._member.term != self._resigned_term:
@@ -193,6 +202,7 @@ class RaftElector:
         transfer fails; either this member or another one may then be the leader.
         """
         async with self._transfer_lock:
+            self.interruptions += 1
             return await self._hand_over(target)
 
     async def _hand_over(self, target: str | None) -> tuple[str, int]:

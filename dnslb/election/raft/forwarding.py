@@ -1,7 +1,7 @@
 """Forwards commands and queries from followers to the leader, and serves them on the leader.
 
-A command is sent only once. If there is no response, the caller gets an error saying that the
-outcome is unknown. The member that received the command has already authorized it.
+Each call sends a command only once. If there is no response, it raises `CommandInDoubt`.
+The member that received the command has already authorized it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from dnslb.election.raft.peer_messages import (
     ReadRequest,
 )
 from dnslb.election.raft.peer_queries import LOCAL_QUERY_PATHS
-from dnslb.errors import CommandRefused, NoLeader, NotLeader
+from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, NotLeader, WaitInterrupted
 from dnslb.model.cluster import ClusterCommand, ClusterReply, MemberAnswers
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import mono_s
@@ -45,6 +45,13 @@ leader.
 
 A response may still come, because the command itself may have caused the leadership transfer.
 """
+_REFUSALS = {
+    (False, False): CommandRefused,
+    (True, False): NoLeader,
+    (False, True): CommandInDoubt,
+    (True, True): WaitInterrupted,
+}
+"""The error for a refusal, by whether it lacked a leader and whether it may have been applied."""
 
 
 class LeaderCommands(Protocol):
@@ -95,10 +102,10 @@ class LeaderForwarding:
 
     # ------------------------------------------------------------------------------- who leads
 
-    async def find_leader(self) -> str:
+    async def find_leader(self, timeout_s: float = LEADER_S_MAX) -> str:
         """Wait for a leader and return its id, possibly this member's own. Raises `NoLeader`."""
         member = self._node.member
-        with trio.move_on_after(LEADER_S_MAX):
+        with trio.move_on_after(timeout_s):
             while True:
                 await trio.lowlevel.checkpoint()
                 if member.role == "waiting":
@@ -208,15 +215,15 @@ class LeaderForwarding:
         if answer is None and request.own:
             raise CommandRefused(f"no response within {timeout_s:g} s, or the connection was lost")
         if answer is None and request.reads:
-            raise CommandRefused(f"no response from {leader}, the last known leader")
+            raise NoLeader(f"no response from {leader}, the last known leader")
         if answer is None:
             may_repeat = isinstance(question, OperatorCommandRequest) and question.command.wait
-            raise (NoLeader if may_repeat else CommandRefused)(
+            raise (WaitInterrupted if may_repeat else CommandInDoubt)(
                 f"no response from {leader}, the last known leader: the command may or may not "
                 "have been applied; check before you retry"
             )
         if answer.refusal is not None:
-            raise (NoLeader if answer.leaderless else CommandRefused)(answer.refusal)
+            raise _REFUSALS[answer.leaderless, answer.command is not None](answer.refusal)
         return answer
 
     def send(self, peer: str, message: PeerMessage) -> None:
@@ -282,7 +289,8 @@ class LeaderForwarding:
             return LeaderReply(ask.ticket, command=reply)
         except CommandRefused as refused:
             lost = isinstance(refused, NoLeader | NotLeader)
-            return LeaderReply(ask.ticket, refusal=str(refused), leaderless=lost)
+            doubt = CommandReply(False) if isinstance(refused, CommandInDoubt) else None
+            return LeaderReply(ask.ticket, command=doubt, refusal=str(refused), leaderless=lost)
 
     def disconnected(self, peer: str) -> None:
         """Fail all requests that are waiting for a response from ``peer``."""

@@ -24,6 +24,7 @@ from dnslb.election.raft.admin import (
 )
 from dnslb.election.raft.backup import take_backup
 from dnslb.election.raft.bootstrap import ClusterBootstrap
+from dnslb.election.raft.command_routing import STAMP, CommandRouter
 from dnslb.election.raft.core import RaftMember, RaftSettings, bootstrap_cluster
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
@@ -207,6 +208,9 @@ class RaftElection:
         self._operations = AsyncOperations()
         self._forwarding = LeaderForwarding(self.node, self, around.note)
         self.successors = RaftSuccessors(self.node, self._forwarding, self.elector, around.probe)
+        self.router = CommandRouter(
+            self.node, self.machine, self.elector, self._forwarding, clock, self._perform_durably
+        )
         send = self._forwarding.send
         self._cluster_bootstrap = ClusterBootstrap(
             self.node,
@@ -417,8 +421,10 @@ class RaftElection:
 
     async def perform_here(self, command: Command, timeout_s: float) -> CommandReply:
         """Execute an operator command on this leader, after waiting for its lease to start."""
+        return await self.router.perform_here(command, timeout_s)
+
+    async def _perform_durably(self, command: Command, timeout_s: float) -> CommandReply:
         await self.watch.require_durable()
-        await self.elector.wait_lease()
         return await self._around.perform(command, timeout_s)
 
     async def read_here(self, path: str, parameters: Mapping[str, str]) -> bytes:
@@ -427,6 +433,8 @@ class RaftElection:
         Queries about this member's own alerts, configuration or provider access work on any member.
         All others are control API queries, which this member serves as the leader.
         """
+        if path == STAMP:
+            return self.router.answer_stamp_query(parameters)
         if path == PROBE:
             return await self.successors.answer(parameters)
         if path in LOCAL_QUERY_PATHS:
@@ -456,17 +464,7 @@ class RaftElection:
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Execute an operator command, forwarding it if necessary. Raises `CommandRefused`."""
-        leader = await self._forwarding.find_leader()
-        if leader == self.node.member.id:
-            return await self.perform_here(command, timeout_s)
-        reply = await self._forwarding.forward_operator_command(leader, command, timeout_s)
-        if command.wait and reply.ok and not reply.waited:
-            why = (
-                f"the leader {leader} accepted the command, but runs an older dnslb version "
-                "and did not wait for DNS to be updated"
-            )
-            return CommandReply(False, (*reply.sentences, why))
-        return reply
+        return await self.router.perform(command, timeout_s)
 
     def report(self, report: Report) -> None:
         """Relay a health report that this member received to the other members."""

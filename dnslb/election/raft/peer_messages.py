@@ -164,7 +164,8 @@ class MemberRemovedMessage(_PeerMessage, frozen=True, tag="departed"):
 class LeaderReply(_PeerMessage, frozen=True, tag="answered"):
     """The response to a forwarded request.
 
-    Exactly one of ``raft``, ``command``, ``read`` and ``refusal`` is set.
+    Exactly one of ``raft``, ``command``, ``read`` and ``refusal`` is set, except that a refusal
+    comes with an empty ``command`` if the command may have been applied.
     """
 
     ticket: int

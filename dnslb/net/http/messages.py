@@ -35,6 +35,10 @@ class HttpError(Exception):
         self.headers = headers
 
 
+async def _never() -> bool:
+    return False
+
+
 @dataclass(frozen=True, slots=True)
 class ServerRequest:
     """An HTTP request that was read completely and is within all limits."""
@@ -49,6 +53,8 @@ class ServerRequest:
     peer: PeerIdentity = PeerIdentity()
     closing: trio.Event = field(default_factory=trio.Event, compare=False, repr=False)
     """Set when the server shuts down; long-running handlers should then finish."""
+    has_left: Callable[[], Awaitable[bool]] = field(default=_never, compare=False, repr=False)
+    """Returns whether the client has gone. One that has only stopped sending is still there."""
 
     @property
     def segments(self) -> tuple[str, ...]:

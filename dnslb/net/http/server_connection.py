@@ -14,6 +14,7 @@ import h11
 import trio
 
 from dnslb.net.clock import mono_s
+from dnslb.net.http.client_presence import ClientPresence
 from dnslb.net.http.messages import (
     TEXT,
     Handler,
@@ -295,6 +296,7 @@ class HttpServerConnection:
         self._limits = visit.service.limits
         self._stats = visit.service.stats
         self._stream = stream
+        self._presence = ClientPresence(stream)
         self._h11 = h11.Connection(
             h11.SERVER, max_incomplete_event_size=self._limits.header_bytes_max
         )
@@ -403,6 +405,7 @@ class HttpServerConnection:
             body=body,
             peer=self._visit.peer,
             closing=self._service.closing,
+            has_left=self._presence.has_left,
         )
 
     def _check_head(self, head: h11.Request) -> Mapping[str, str]:
@@ -563,6 +566,7 @@ class HttpServerConnection:
 
     async def _send(self, *events: h11.Event) -> None:
         data = b"".join([part for event in events if (part := self._h11.send(event))])
+        data, self._presence.sent = data.removeprefix(self._presence.sent), b""
         with trio.move_on_after(self._limits.send_s) as in_time:
             try:
                 await self._stream.send_all(data)

@@ -275,6 +275,6 @@ async def test_error_names_the_leader_if_there_is_no_connection_to_it(
             await trio.lowlevel.checkpoint()
         b.member.node.member._engine.leader = "a"
         with pytest.raises(NotLeader) as caught:
-            await b.member.perform(Command("sync", (), "eve"), 5)
+            await b.member.perform(Command("sync", (), "eve"), 0)
         assert (caught.value.leader_id, caught.value.leader_address) == ("a", "a:1")
         assert a.performed == []

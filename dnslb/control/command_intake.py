@@ -1,0 +1,82 @@
+"""Stamps an operator's command on arrival, and runs it for as long as its client is there."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+
+import trio
+
+from dnslb.control.request_parsing import parse_order_parameters
+from dnslb.errors import CommandRefused, NoLeader
+from dnslb.model.command_stamp import earliest
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.net.clock import mono_s
+from dnslb.net.http.messages import ServerRequest
+from dnslb.ports import Cluster, Operations
+
+PRESENCE_POLL_S = 0.2
+_ABANDONED = "the client has disconnected"
+
+
+async def run_command(
+    request: ServerRequest,
+    command: Command,
+    timeout_s: float,
+    *,
+    arrived_mono: float,
+    operations: Operations,
+    cluster: Cluster,
+) -> CommandReply:
+    """Run the command of ``request``, unless its client goes first. Raises `CommandRefused`."""
+    id_, given, age_s = parse_order_parameters(request.parameters)
+
+    async def run() -> CommandReply:
+        stamp = await operations.stamp(age_s + mono_s() - arrived_mono, timeout_s)
+        if stamp is None and not operations.status.value.dry_run:
+            _require_leader(cluster)
+        # A request may have waited unread for any time. Its stamp is right only if the client was
+        # still there when it was made (`safety.md` 5.9).
+        if await request.has_left():
+            raise CommandRefused(_ABANDONED)
+        own_id = id_ or (secrets.token_hex(8) if stamp else "")
+        stamped = replace(command, id=own_id, stamp=earliest(given, stamp))
+        left_s = max(timeout_s - int(mono_s() - arrived_mono), min(timeout_s, 1.0))
+        return await operations.perform(stamped, left_s)
+
+    return await _while_present(request, run)
+
+
+def _require_leader(cluster: Cluster) -> None:
+    view = cluster.view()
+    if view.leader is None and view.role == "removed":
+        raise NoLeader(
+            "this instance was removed from its cluster, so nothing was changed; "
+            "run the command on a current member"
+        )
+    if view.leader is None:
+        raise NoLeader("no leader is known, so the command cannot run; nothing was changed")
+
+
+async def _while_present(
+    request: ServerRequest, run: Callable[[], Awaitable[CommandReply]]
+) -> CommandReply:
+    outcome: CommandReply | Exception = CommandRefused(_ABANDONED)
+
+    async def watch() -> None:
+        await trio.sleep(PRESENCE_POLL_S)
+        while not await request.has_left():  # noqa: ASYNC110 - trio cannot wait for a hangup alone
+            await trio.sleep(PRESENCE_POLL_S)
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(watch)
+        try:
+            outcome = await run()
+        except Exception as error:  # noqa: BLE001 - raised again below, outside an exception group
+            outcome = error
+        nursery.cancel_scope.cancel()
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome

@@ -1,0 +1,65 @@
+"""Detects whether the client of a request has gone, as opposed to having half-closed its side."""
+
+from __future__ import annotations
+
+import select
+
+import trio
+
+from dnslb.net.clock import mono_s
+
+RESET_WAIT_S = 0.5
+"""How long to wait for a TCP reset before a client counts as half-closed."""
+_POLL_S = 0.01
+_RESPONSE_START = b"H"
+_GONE = select.POLLHUP | select.POLLERR
+
+
+class ClientPresence:
+    """Watches one request's connection without reading from it.
+
+    On a Unix socket, the kernel distinguishes a closed peer from a half-closed one. With TCP, both
+    send a FIN, and only a closed one responds to more data with a reset. The first byte of the
+    response, which is always the same, is therefore sent early.
+    """
+
+    def __init__(self, stream: trio.abc.Stream) -> None:
+        self._stream = stream
+        self.sent = b""
+        """The part of the response that has already been sent."""
+        self._reset_due_mono = 0.0
+
+    async def has_left(self) -> bool:
+        """Return whether the client is known to have closed the connection."""
+        await trio.lowlevel.checkpoint()
+        if self._events() == select.POLLRDHUP and not self.sent and self._is_tcp():
+            self.sent, self._reset_due_mono = _RESPONSE_START, mono_s() + RESET_WAIT_S
+            # Cancelling a write would break a TLS stream.
+            with trio.move_on_after(RESET_WAIT_S, shield=True):
+                try:
+                    await self._stream.send_all(self.sent)
+                except (trio.BrokenResourceError, trio.ClosedResourceError):
+                    return True
+        while not self._events() & _GONE:
+            if mono_s() >= self._reset_due_mono:
+                return False
+            await trio.sleep(_POLL_S)
+        return True
+
+    @property
+    def _socket(self) -> trio.socket.SocketType | None:
+        stream = self._stream
+        plain = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
+        return plain.socket if isinstance(plain, trio.SocketStream) else None
+
+    def _is_tcp(self) -> bool:
+        return self._socket is not None and self._socket.family != trio.socket.AF_UNIX
+
+    def _events(self) -> int:
+        if (sock := self._socket) is None:
+            return 0
+        if sock.fileno() < 0:
+            return _GONE
+        poller = select.poll()
+        poller.register(sock.fileno(), select.POLLRDHUP)
+        return next((events for _, events in poller.poll(0)), 0)
