@@ -25,9 +25,11 @@ async def test_a_zone_file_that_is_missing_is_named(tmp_path: Path) -> None:
     assert "example.org.zone or db.example.org" in error.sentence
 
 
-async def zone_file_findings(tmp_path: Path, name: str, *, has_canary: bool) -> list[str]:
+async def zone_file_findings(
+    tmp_path: Path, name: str, *, has_canary: bool, more: str = ""
+) -> list[str]:
     (tmp_path / "example.org.zone").write_text(
-        "$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns\nns A 127.0.0.1\n"
+        "$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns\nns A 127.0.0.1\n" + more
     )
     flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "file"]
     flags += ["-file-dir", str(tmp_path), "-file-reload-command", "true", "-verify-servers", "off"]
@@ -50,3 +52,12 @@ async def test_reloading_is_called_untested_only_without_a_canary(
 async def test_new_name_with_an_underscore_gets_a_warning(tmp_path: Path) -> None:
     found = await zone_file_findings(tmp_path, "a_b.example.org", has_canary=False)
     assert any(one.startswith("contains an underscore") for one in found)
+
+
+@pytest.mark.parametrize(
+    ("more", "result"),
+    [("", "the zone file is valid"), ("mail A 192.0.2.300\n", "name servers cannot load")],
+)
+async def test_zone_file_is_validated(tmp_path: Path, more: str, result: str) -> None:
+    found = await zone_file_findings(tmp_path, "www.example.org", has_canary=False, more=more)
+    assert sum(one.startswith(result) for one in found) == 1

@@ -389,18 +389,30 @@ async def test_any_edit_after_the_preparation_is_a_conflict(file: Path) -> None:
     assert only_the_zone_is_left(file)
 
 
-async def test_recently_modified_file_is_not_read_until_it_is_stable(file: Path) -> None:
+async def test_recently_modified_file_is_not_read_until_it_is_stable(
+    file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     clock = FakeClock(wall_at=1_000_000.0 - trio.current_time())
     provider = ZoneFileProvider(file.parent, clock=clock)
     await provider.read(ZONE, NAMES)
     file.write_text("\n".join(TEXT.splitlines()[:3]) + "\n")  # half a file, yet a valid zone
     os.utime(file, (1_000_000.0, 1_000_000.0))
+    waits: list[float] = []
+
+    async def keep_editing(seconds: float) -> None:
+        waits.append(seconds)
+        os.utime(file, (clock.now().wall, clock.now().wall))
+
+    async def stop_editing(seconds: float) -> None:
+        clock.jump_wall(seconds)
+
+    monkeypatch.setattr(trio, "sleep", keep_editing)
     with pytest.raises(ProviderTemporary, match="modified less than 1 s ago") as caught:
         await provider.read(ZONE, NAMES)
-    assert caught.value.retry_after_s == 1.0
+    assert (caught.value.retry_after_s, waits) == (1.0, [1.0] * 5)
     with pytest.raises(ProviderTemporary):
         await provider.prepare(TO_2, TOKEN)
-    clock.jump_wall(5.0)
+    monkeypatch.setattr(trio, "sleep", stop_editing)
     assert (await provider.read(ZONE, NAMES)).rrsets == {}
 
 

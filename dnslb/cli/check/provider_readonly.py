@@ -5,7 +5,7 @@ A provider error is reported as such, and never taken as evidence about the reco
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Literal, NamedTuple
 
 from dnslb.cli.check.proxied_names import proxy_finding
@@ -17,6 +17,7 @@ from dnslb.errors import ProviderError
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.long_ttl import long_ttl
 from dnslb.model.proxied_names import proxy_blockers
+from dnslb.model.readiness import Caveat
 from dnslb.model.records import Capabilities, RRsetKey, ZoneReading
 from dnslb.model.writable_rrsets import failover_rrsets
 from dnslb.ports import Fence
@@ -143,6 +144,7 @@ class ReadOnlyProviderCheck:
             sentence = str(error).removeprefix(f"{zone} ")  # The subject already names the zone.
             self._report_finding(ProviderFinding("error", zone, sentence))
             return
+        await self._validate(zone)
         blocked: set[str] = set()
         proxied = (lb for lb in self._config.loadbalancers if lb.name in reading.proxied)
         blockers = {**proxy_blockers(proxied), **reading.blockers}
@@ -169,6 +171,11 @@ class ReadOnlyProviderCheck:
             will_reload = has_canary and self._config.file is not None
             if finding and not (will_reload and finding.level == "info"):
                 self._report_finding(finding)
+
+    async def _validate(self, zone: str) -> None:
+        if (validate := self._publication.validate) is not None:
+            valid = ProviderFinding("ok", zone, "the zone file is valid")
+            self._report_finding(await _caveat_finding(validate, zone) or valid)
 
     async def _check_write_permission(
         self, zone: str, names: list[str], *, has_canary: bool
@@ -231,8 +238,14 @@ async def check_untested_precondition(
 
     The finding may instead report what an earlier write has shown.
     """
+    return None if publication.caveat is None else await _caveat_finding(publication.caveat, zone)
+
+
+async def _caveat_finding(
+    check: Callable[[str], Awaitable[Caveat | None]], zone: str
+) -> ProviderFinding | None:
     try:
-        caveat = None if publication.caveat is None else await publication.caveat(zone)
+        caveat = await check(zone)
     except ProviderError as error:
         return ProviderFinding("error", zone, str(error))
     if caveat is None:

@@ -42,6 +42,11 @@ class ProviderBundle:
 
     Raises `ProviderError` if an earlier write has shown that a failover would not work.
     """
+    validate: Callable[[str], Awaitable[Caveat | None]] | None = None
+    """Checks whether name servers can load a zone, for a command that does not call ``run``.
+
+    Returns None if they can, or a caveat if that is uncertain. Raises `ProviderError` otherwise.
+    """
     condition_probe: ConditionProbe | None = None
     """Lets the canary test whether the service itself refuses the writes of a former leader."""
     clock_skew_s: Callable[[], float | None] = lambda: None

@@ -21,7 +21,8 @@ from typing import NamedTuple
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.errors import ProviderError
+from dnslb.errors import ProviderError, ProviderRefusal
+from dnslb.model.readiness import Caveat
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
@@ -430,6 +431,23 @@ class BrokenFileMonitor:
             self._update_alerts(alerts)
             taken_s = self._clock.now().mono - began_mono
             pause_s = min(max(LOOK_S, taken_s / SHARE_MAX), PAUSE_S_MAX)
+
+    async def check_now(self, zone: str) -> Caveat | None:
+        """Check one file as `run` does; return None if it is known to load, or else a caveat.
+
+        Raises `ProviderRefusal` where `run` would raise a critical alert. Do not use this while
+        `run` is running.
+        """
+        self._serial_before[zone], self._due_mono[zone] = None, math.inf
+        await self._check_zones([zone])
+        if (row := self._rows.get(zone)) is not None:
+            text = f"{row.sentence}; {row.next_step}"
+            if row.severity == "critical":
+                raise ProviderRefusal(text)
+            return Caveat(text, is_warning=True)
+        if zone in self._due_mono:
+            return Caveat("the zone file could not be validated; check it with named-checkzone")
+        return None
 
     def _due_zones(self) -> list[str]:
         mono = self._clock.now().mono

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import threading
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -88,11 +88,17 @@ entries.
 """
 QUIET_S = 1.0
 """How long to wait before reading an externally modified file, which may still be being written."""
+QUIET_WAITS_MAX = 5
+"""How often a read waits `QUIET_S` for a file that keeps changing, before it fails."""
 RELOAD_S_MAX = 12.0
 """How long a write waits for the reload command, which may be busy with many other zones."""
 CLOSE_S_MAX = 2.0
 CATCH_UP_S = 2.0
 T = TypeVar("T")
+
+
+class _StillChanging(ProviderTemporary):
+    """The zone file was modified too recently to be read."""
 
 
 class _Included(NamedTuple):
@@ -246,8 +252,9 @@ class ZoneFileProvider:
 
         Raises `ProviderRefusal` if that zone delegates the name.
         """
-        wall = self._clock.now().wall
-        return await self._search.find(name, lambda name: self._find_zone(name, wall))
+        return await self._once_quiet(
+            lambda wall: self._search.find(name, lambda name: self._find_zone(name, wall))
+        )
 
     async def read(
         self,
@@ -257,8 +264,17 @@ class ZoneFileProvider:
         scan: bool = False,
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
-        wall = self._clock.now().wall
-        return await self._in_thread(lambda: self._read(zone, names, cname_names(configured), wall))
+        read = partial(self._read, zone, names, cname_names(configured))
+        return await self._once_quiet(lambda wall: self._in_thread(partial(read, wall)))
+
+    async def _once_quiet(self, read: Callable[[float], Awaitable[T]]) -> T:
+        """Call ``read`` with the current time, and repeat that while the file is being edited."""
+        for _ in range(QUIET_WAITS_MAX):
+            try:
+                return await read(self._clock.now().wall)
+            except _StillChanging:
+                await trio.sleep(QUIET_S)
+        return await read(self._clock.now().wall)
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
         """Return the message for ``dnslb check provider`` that the zone file can be replaced.
@@ -266,10 +282,11 @@ class ZoneFileProvider:
         Nothing is tested here, because `read` has already checked the permissions.
         """
         await trio.lowlevel.checkpoint()
-        return (
-            f"dnslb has permission to replace {self._path(zone)}; to validate its content, run "
-            "named-checkzone"
-        )
+        return f"dnslb has permission to replace {self._path(zone)}"
+
+    async def validate(self, zone: str) -> Caveat | None:
+        """Check the content of a zone's file after `read`; see `BrokenFileMonitor.check_now`."""
+        return await self._broken_file_monitor.check_now(zone)
 
     async def caveat(self, zone: str) -> Caveat:
         """Return a warning about what is untested: whether name servers reload the zone after a
@@ -500,7 +517,7 @@ class ZoneFileProvider:
             names |= known.text.names
         else:
             if known is not None and abs(wall - snapshot.modified_wall) < QUIET_S:
-                raise ProviderTemporary(
+                raise _StillChanging(
                     f"the zone file {path} was modified less than {QUIET_S:g} s ago; waiting "
                     "for it to stop changing before reading it",
                     QUIET_S,
