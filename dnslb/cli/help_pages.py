@@ -58,17 +58,17 @@ CHECK_PROVIDER = HelpPage(
 )
 PLAN = HelpPage(
     "plan",
-    "--config FILE [--json | --apply ID]",
+    "--config FILE [[--json] [--check] | --apply ID]",
     "preview the DNS changes that a configuration would make",
     "Check the endpoints, read the zones, and show which DNS records would change and why. Nothing "
     "is written. If the running dnslb holds these changes for approval, the output ends with an ID "
     "for --apply.\n\n"
     "Exits with 0 if nothing would change, 2 if something would, and 1 if no plan can be computed. "
     "With --apply, it exits with 0 once DNS matches the plan.\n\n"
-    "A missing zone or a zone with another owner does not change the exit code. In scripts, use "
-    '--json and look for "problems" with the severity "critical".',
+    "A critical problem, such as a missing zone or a zone with another owner, changes the exit "
+    "code only with --check, which then exits with 1.",
     ("dnslb plan --config dnslb.toml", "dnslb plan --config dnslb.toml --apply b387be24e8e5"),
-    (options.CONFIG, options.JSON, options.APPLY),
+    (options.CONFIG, options.JSON, options.CHECK, options.APPLY),
     takes_daemon_flags=True,
 )
 SIMULATE = HelpPage(

@@ -58,6 +58,7 @@ CANARY: Flag[str | None] = Flag(
     "also create and delete a test record at NAME, and measure how long that takes; NAME must "
     "be unused",
 )
+CHECK: Flag[bool] = Flag("check", SWITCH, False, "also exit with 1 if there is a critical problem")
 APPLY: Flag[str | None] = Flag(
     "apply",
     TEXT.with_placeholder("ID"),

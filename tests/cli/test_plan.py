@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.plan import is_settled, run
+from dnslb.errors import DnslbError
 from dnslb.model.status import Status
 from tests.doubles.operations import ep, lb, picture
 
@@ -42,3 +43,17 @@ def test_loopback_address_is_warned_about_once(
 
 def test_plan_does_not_wait_for_a_down_endpoint() -> None:
     assert is_settled(picture(lb("www.example.org", ep("tcp://192.0.2.1:80", "down"))))
+
+
+def test_check_makes_a_critical_problem_an_error(tmp_path: Path) -> None:
+    (tmp_path / "example.org.zone").write_text(
+        "$TTL 60\n@ SOA ns admin 1 60 60 60 60\n@ NS ns\nns A 192.0.2.53\nwww A 192.0.2.1\n"
+    )
+    flags = ["--election=singleton", "--provider=file", "--verify-servers=off", "--check"]
+    flags += [f"--file-dir={tmp_path}", f"--state-dir={tmp_path}"]
+    flags += ["--lb=www.example.org=none://192.0.2.1:80"]
+    assert run(flags) == 0
+    with pytest.raises(DnslbError, match=r"--check failed: .*www\.example\.net"):
+        run([*flags, "--json", "--lb=www.example.net=none://192.0.2.1:80"])
+    with pytest.raises(DnslbError, match="--check cannot be combined with --apply"):
+        run([*flags, "--apply=b387be24e8e5"])
