@@ -546,6 +546,7 @@ class Planner:
             if pause is not None:
                 out.waiting.append((change, explanations.describe_paused_change(pause)))
             else:
+                inputs.decisions.remembered.note_ttl(change, inputs.now.wall)
                 out.changes.append(change)
 
     def _add_serial_bump(

@@ -89,6 +89,7 @@ def owned_from_existing(zone: str, existing: RRset, known: OwnedRRset | None) ->
         asked_ttl=known.asked_ttl,
         proxied=known.proxied,
         attributes=known.attributes,
+        old_ttl=known.old_ttl,
     )
 
 

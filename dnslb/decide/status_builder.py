@@ -170,6 +170,7 @@ class StatusBuilder:
             dry_run=settings.dry_run,
             counters=dict(counters),
             sites=sites,
+            old_ttls=dict(self._store.decisions.remembered.old_ttls),
             verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_WORDS)},
         )
         return self.newest

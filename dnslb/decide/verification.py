@@ -17,6 +17,7 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.records import (
     ConfirmedRRset,
     ExpectedRRset,
+    OldTtl,
     RRsetKey,
     VerificationReport,
 )
@@ -136,6 +137,27 @@ class PropagationTracker:
                 zone.is_answered = name in self._initially_queued_zones and not self._expected.get(
                     name
                 )
+        if leads and news:
+            self._start_old_ttls(now)
+
+    def _start_old_ttls(self, now: Now) -> None:
+        """Store when each old TTL runs out, once the name servers have stopped serving it."""
+        decisions = self._store.decisions
+        old_ttls = decisions.remembered.old_ttls
+        for key, old in old_ttls.items():
+            owned = decisions.owned.get(key) if old.served_ttl else None
+            zone = None if owned is None else self._zones.by_name.get(owned.zone)
+            if zone and self._serves_less_than(old.served_ttl, key, zone):
+                old_ttls[key] = OldTtl(0, max(old.until_wall, now.wall + old.served_ttl))
+                decisions.set_owned(key, owned)
+
+    def _serves_less_than(self, ttl: int, key: RRsetKey, zone: ZoneState) -> bool:
+        """Return whether an RRset's TTL is below ``ttl`` on all servers that dnslb can query."""
+        rrset = zone.rrsets.get(key)
+        if zone.stale or key.name not in zone.names_read or (rrset and rrset.ttl >= ttl):
+            return False
+        unverified = self._settings.provider_of(zone.name).unverified or zone.unverified
+        return unverified is not None or (zone.is_answered and not zone.lagging)
 
     def verify_actions(self, is_crowded: bool, now: Now) -> list[Action]:
         """Return `VerifyPropagation` actions for the zones whose expected records have changed.

@@ -271,6 +271,16 @@ class Rollback:
 
 
 @dataclass(frozen=True, slots=True)
+class OldTtl:
+    """How long resolvers may cache responses from before dnslb lowered an RRset's TTL."""
+
+    served_ttl: int = 0
+    """The old TTL while a name server may still serve it; otherwise 0."""
+    until_wall: float = 0.0
+    """When the old TTLs that are no longer served run out."""
+
+
+@dataclass(frozen=True, slots=True)
 class Failure:
     """The reason why a provider read or write failed."""
 

@@ -22,7 +22,7 @@ from dnslb.model.names import name_spellings, plain_name
 from dnslb.model.operator_commands import OperatorState, Override, Pause, covering_scopes
 from dnslb.model.readiness import Blocker
 from dnslb.model.recent_votes import RecentVotes
-from dnslb.model.records import Cause, RRsetKey, ServerLag
+from dnslb.model.records import Cause, OldTtl, RRsetKey, ServerLag
 
 Severity = Literal["critical", "warning", "info"]
 SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
@@ -450,6 +450,8 @@ class Status:
     """The number of monitors in each health state; None until votes have been counted."""
     sites: tuple[SiteView, ...] = ()
     recent: RecentVotes = field(default_factory=RecentVotes, repr=False)
+    old_ttls: Mapping[RRsetKey, OldTtl] = field(default_factory=dict)
+    """The RRsets whose TTL dnslb has lowered, also before a restart or under another leader."""
 
     def provider_of(self, name: str) -> str:
         """Return the provider name of a zone or load balancer; "" if it is unnamed or unknown."""

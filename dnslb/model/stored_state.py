@@ -16,7 +16,7 @@ from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.notified_incidents import Incident
 from dnslb.model.operator_commands import OperatorChange, OperatorState
 from dnslb.model.provider_suffix_rules import Naming, ZoneHolder
-from dnslb.model.records import RecordAttributes, RRsetKey
+from dnslb.model.records import OldTtl, RecordAttributes, RRsetKey
 
 EARLIER_MAX = 4
 """The maximum number of earlier unconfirmed writes that are remembered per RRset."""
@@ -53,6 +53,8 @@ class OwnedRRset:
     """
     attributes: RecordAttributes | UnsetType = UNSET
     """The attributes of the present and the withdrawn records; omitted if there are none."""
+    old_ttl: OldTtl | UnsetType = UNSET
+    """Omitted unless dnslb has lowered the TTL. Releases before 0.4.0 ignore it."""
 
     @property
     def newest(self) -> tuple[str, ...]:

@@ -1,6 +1,7 @@
 """Remembers what a DNS service forgets when a record is deleted, so that it can be restored.
 
-That is each name's proxy setting and each record's attributes. Both are stored in `OwnedRRset`.
+That is each name's proxy setting and each record's attributes. Both are stored in `OwnedRRset`, as
+is a TTL that dnslb has replaced with a lower one.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from msgspec import UNSET
 
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import MANAGED_RTYPES
-from dnslb.model.records import Change, RecordAttributes, RRset, RRsetKey
+from dnslb.model.records import Change, OldTtl, RecordAttributes, RRset, RRsetKey
 from dnslb.model.stored_state import OwnedRRset
 
 WITHDRAWN_MAX = 100
@@ -27,6 +28,15 @@ class RecordMemory:
         self._attributes = {
             key: one.attributes for key, one in owned.items() if one.attributes is not UNSET
         }
+        self.old_ttls = {key: one.old_ttl for key, one in owned.items() if one.old_ttl is not UNSET}
+
+    def note_ttl(self, change: Change, wall: float) -> None:
+        """Remember the TTL that a planned change lowers, and forget one that has run out."""
+        old = self.old_ttls.pop(change.key, OldTtl())
+        if change.before and change.after and change.before.ttl > change.after.ttl:
+            old = replace(old, served_ttl=max(old.served_ttl, change.before.ttl))
+        if old.served_ttl or old.until_wall > wall:
+            self.old_ttls[change.key] = old
 
     def complete(self, change: Change, zone: ZoneState, configured: bool | None) -> Change:
         """Return ``change`` with the proxy setting and the attributes that new records need.
@@ -63,14 +73,16 @@ class RecordMemory:
         return self._attributes.get(key, ())
 
     def annotate(self, key: RRsetKey, owned: OwnedRRset) -> OwnedRRset:
-        """Return ``owned`` with the remembered proxy setting and attributes added, for storing."""
+        """Return ``owned`` with everything that is remembered about it added, for storing."""
         proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
-        if (owned.proxied, owned.attributes) == (proxied, attributes):
+        old_ttl = self.old_ttls.get(key, UNSET)
+        if (owned.proxied, owned.attributes, owned.old_ttl) == (proxied, attributes, old_ttl):
             return owned
-        return replace(owned, proxied=proxied, attributes=attributes)
+        return replace(owned, proxied=proxied, attributes=attributes, old_ttl=old_ttl)
 
     def forget(self, key: RRsetKey) -> None:
-        """Drop the attributes of an RRset that is no longer managed."""
+        """Drop what is remembered about an RRset that is no longer managed."""
+        self.old_ttls.pop(key, None)
         self._attributes.pop(key, None)
 
     def note_proxied(

@@ -316,11 +316,11 @@ class WriteAheadState:
     def set_absent(self, key: RRsetKey) -> None:
         """Record that a managed RRset has no records.
 
-        The RRset stays owned if attributes of its withdrawn records are remembered, so that they
-        are stored and can be restored.
+        The RRset stays owned if an old TTL or attributes of its withdrawn records are remembered,
+        so that they are stored.
         """
         known = self._owned.get(key)
-        if known is not None and self.remembered.attributes(key):
+        if known and (self.remembered.attributes(key) or key in self.remembered.old_ttls):
             self.set_owned(key, OwnedRRset(known.zone, known.ttl, ()))
         else:
             self.set_owned(key, None)
