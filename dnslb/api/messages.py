@@ -235,6 +235,8 @@ class Status(TypedDict):
     loadbalancers: LoadBalancerCounts
     pending_changes: int
     held_changes: int
+    withdrawing: NotRequired[int]
+    """The number of names that still have an address in DNS that dnslb wants to withdraw."""
     stale: bool
     attention: list[Attention]
     at: str
@@ -540,6 +542,8 @@ class CommandReply(TypedDict):
 
     ok: bool
     sentences: list[str]
+    clean: NotRequired[bool]
+    """After a sync, whether its zones have the desired records and no critical problem."""
 
 
 class ClusterRequest(TypedDict):

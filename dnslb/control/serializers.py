@@ -125,6 +125,11 @@ def status_message(
         },
         "pending_changes": changes.count("pending") + changes.count("applying"),
         "held_changes": changes.count("held"),
+        "withdrawing": sum(
+            not set(view.published).issubset(view.desired)
+            for view in lbs
+            if view.published and view.published != view.desired
+        ),
         "stale": leader is None,
         "attention": [
             {

@@ -370,6 +370,10 @@ def _changes_summary(status: messages.Status) -> tuple[Cell]:
         also = f"; {text}" if text else ""
         return ((f"blocked for {blocked[0]['name']}{more} {cause}{also}", "warn"),)
     if not text:
+        # dnslb plans no withdrawal for an address that it keeps by mistake, or cannot judge.
+        kept = sum(row["kind"] == Kind.FAILOVER_BLOCKED for row in status["attention"])
+        if names := max(kept, status.get("withdrawing", 0)):
+            return ((f"failover is blocked for {count(names, 'name')}", "warn"),)
         return ("none pending",)
     return ((f"{text}; see dnslbctl changes", "warn" if held else ""),)
 

@@ -32,7 +32,7 @@ from tests.doubles.operations import (
 STATUS_KEYS = {
     *("instance_id", "owner_id", "version", "election", "role", "leader", "term", "provider"),
     *("fenced", "paused", "dry_run", "uptime_seconds", "port", "loadbalancers"),
-    *("pending_changes", "held_changes", "stale", "attention"),
+    *("pending_changes", "held_changes", "withdrawing", "stale", "attention"),
 }
 ENDPOINT_KEYS = {
     *("lb", "endpoint", "address", "state", "override", "published", "since", "votes", "reason"),

@@ -343,7 +343,9 @@ def test_withdrawal_blocked_by_a_zone_error_is_not_shown_as_none_pending() -> No
     www = lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80"))
     www = replace(www, state="degraded", desired=("192.0.2.1",))
     shown = status(picture(www, zones={www.zone: ANSWERED}))
-    assert "none pending" in "\n".join(status_page(shown, WIDE))
+    assert "failover is blocked for 1 name" in _status_text(shown)
+    del shown["withdrawing"]
+    assert "none pending" in _status_text(shown), "an older daemon"
     shown["zones"][0]["error"] = "connection refused"
     assert "blocked for www.example.org by a provider error" in _status_text(shown)
     alert = {"severity": "critical", "since": shown["at"], "sentence": "", "next": "", "about": {}}
