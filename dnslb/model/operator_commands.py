@@ -332,3 +332,5 @@ class CommandReply:
     """Lines that describe what was done, and whether each address was withdrawn or published."""
     waited: bool = False
     """Whether `Command.wait` was honoured; leaders of older releases ignore it."""
+    clean: bool | None = None
+    """After a sync, whether it left nothing wrong; None from leaders of older releases."""

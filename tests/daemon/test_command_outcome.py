@@ -7,11 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.commands.outcome import describe_result, is_settled, why_held
+from dnslb.api.alert_kinds import Kind
+from dnslb.daemon.commands.outcome import describe_result, is_settled, is_sync_clean, why_held
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.write_dispatch import WRITTEN_SOON
 from dnslb.model.operator_commands import Command
-from dnslb.model.status import ChangeView, ZoneView
+from dnslb.model.status import ChangeView, StatusAlert, ZoneView
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture, row
 
 OLD = ZoneView("example.org", WALL - 60, None, False, 3, "it refused", None, failed_wall=WALL - 9)
@@ -231,3 +232,30 @@ def test_rejected_change_is_not_described_as_held_for_approval() -> None:
     held = change("722ada1f", state="held")
     assert why_held(held).startswith("change 722ada1f is held for approval")
     assert why_held(replace(held, dropped=True)).startswith("an operator rejected change 722ada1f")
+
+
+def test_sync_waits_for_the_changes_that_it_causes() -> None:
+    stale = lb("www.example.org", ep(f"tcp://{A}:80"), published=(), desired=(A,))
+    status = picture(stale, zones={ANSWERED.name: replace(ANSWERED, last_read_wall=WALL + 1)})
+    assert not is_settled(status, sync(), DONE, WALL)
+    assert not is_sync_clean(status, sync())
+
+
+def test_sync_reports_the_critical_problems_of_its_own_zones() -> None:
+    frozen = StatusAlert.new("critical", Kind.NOT_READY, "www.example.org", "it is frozen", "thaw")
+    status = picture(zones={ANSWERED.name: ANSWERED, OTHER.name: OTHER}, attention=(frozen,))
+    assert describe_result({}, status, sync("example.org"), DONE)[-1] == "critical: it is frozen"
+    assert not is_sync_clean(status, sync("example.org"))
+    assert is_sync_clean(status, sync("example.net"))
+    assert not is_sync_clean(picture(zones={OLD.name: OLD}), sync())
+
+
+@pytest.mark.parametrize(("settles_s", "waits"), [(3, True), (96, False), (None, False)])
+def test_clear_waits_only_for_an_endpoint_that_returns_before_the_timeout(
+    settles_s: float | None, waits: bool
+) -> None:
+    damped = ep(f"tcp://{A}:80", counts_as="dead", published=False)
+    damped = damped._replace(settles_wall=settles_s and WALL + settles_s)
+    view = lb("www.example.org", damped, published=("192.0.2.2",), desired=("192.0.2.2",))
+    answer = RespondToCommand(1, True, "cleared", (view.name,), (A,))
+    assert is_settled(picture(view), Command("clear", (A,), "kim"), answer, WALL, 30) != waits

@@ -11,6 +11,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.alerts.wording import SINGLE_NAME_KINDS
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.explanations import join_limited
@@ -19,7 +20,14 @@ from dnslb.errors import InvalidValue
 from dnslb.model.names import longest_zone, to_qualified_name
 from dnslb.model.operator_commands import ANY_SCOPE, Command
 from dnslb.model.site_names import site_in
-from dnslb.model.status import ChangeView, EndpointView, LoadBalancerView, Status, ZoneView
+from dnslb.model.status import (
+    ChangeView,
+    EndpointView,
+    LoadBalancerView,
+    Status,
+    StatusAlert,
+    ZoneView,
+)
 
 Published = Mapping[str, tuple[str, ...] | None]
 """The addresses in DNS for each load balancer; None while they are unknown."""
@@ -30,22 +38,30 @@ def published_of(status: Status) -> Published:
 
 
 def is_settled(
-    status: Status, command: Command, answer: RespondToCommand, since_wall: float
+    status: Status,
+    command: Command,
+    answer: RespondToCommand,
+    since_wall: float,
+    timeout_s: float = math.inf,
 ) -> bool:
     """Return whether the command has taken effect or is blocked, so that further waiting is
     pointless.
+
+    The command was given at ``since_wall``, and its client waits for ``timeout_s``.
     """
     if command.kind == "pause":
         scope = command.subjects[0] if command.subjects else ANY_SCOPE
         return not any(status.zones[zone].in_flight for zone in _zones_of(status, scope))
     if command.kind == "sync":
         zones = [status.zones[name] for name in _synced(status, command)]
-        return all(_has_sync_finished(zone, since_wall) for zone in zones)
+        is_read = all(_has_sync_finished(zone, since_wall) for zone in zones)
+        return is_read and _IN_PROGRESS not in _sync_obstacles(status, command)
     if command.kind == "release" and command.delete:
         waiting = [name for name in answer.lbs if name in status.released]
         return all(_why_not_deleted(status, name) for name in waiting)
     if command.kind == "clear" and any(
-        e.verdict.state == "up" for e in endpoints_awaiting_recovery(status, answer)
+        e.verdict.state == "up" and (e.settles_wall or math.inf) < since_wall + timeout_s
+        for e in endpoints_awaiting_recovery(status, answer)
     ):
         return False
     return all(_why_out_of_sync(status, name) != _IN_PROGRESS for name in answer.lbs)
@@ -283,10 +299,36 @@ def _blocking_change(status: Status, view: LoadBalancerView) -> ChangeView | Non
 # -------------------------------------------------------------------------------------- zones
 
 _REPAIRS_MAX = 10
+_QUOTED_KINDS = SINGLE_NAME_KINDS | {Kind.ZONE_ERROR}
+"""The kinds of alerts whose cause the result of a zone's sync already gives."""
 
 
 def _synced(status: Status, command: Command) -> list[str]:
     return sorted({zone for s in command.subjects or ("",) for zone in _zones_of(status, s)})
+
+
+def is_sync_clean(status: Status, command: Command) -> bool:
+    """Return whether the synced zones have the desired records, and no critical problem."""
+    has_error = any(status.zones[zone].error is not None for zone in _synced(status, command))
+    return not (has_error or _sync_obstacles(status, command) or _critical_alerts(status, command))
+
+
+def _sync_obstacles(status: Status, command: Command) -> set[str]:
+    """Return the reasons why names in the synced zones differ from their desired records."""
+    zones = frozenset(_synced(status, command))
+    names = (name for name, view in status.loadbalancers.items() if view.zone in zones)
+    return {why for name in names if (why := _why_out_of_sync(status, name))}
+
+
+def _critical_alerts(status: Status, command: Command) -> list[StatusAlert]:
+    """Return the critical alerts, except those about zones that ``command`` does not sync."""
+    others = status.zones.keys() - _synced(status, command)
+    return [
+        row
+        for row in status.attention
+        if row.severity == "critical"
+        and longest_zone(row.subject.partition(" ")[0], status.zones) not in others
+    ]
 
 
 def _has_sync_finished(zone: ZoneView, since_wall: float) -> bool:
@@ -329,6 +371,11 @@ def _describe_sync(status: Status, command: Command, since_wall: float) -> Itera
             drifts[change.zone].append(change)
     for name in _synced(status, command):
         yield from _describe_zone(status, status.zones[name], views[name], drifts[name], since_wall)
+    alerts = _critical_alerts(status, command)
+    alerts = [one for one in alerts if not (one.part_of or one.kind in _QUOTED_KINDS)]
+    yield from (f"critical: {one.sentence}" for one in alerts[:_REPAIRS_MAX])
+    if len(alerts) > _REPAIRS_MAX:
+        yield f"{len(alerts)} critical alerts in all; see dnslbctl status"
 
 
 def _describe_zone(
