@@ -13,6 +13,8 @@ import dns.message
 import dns.query
 import pytest
 
+from dnslb.cli.init.zone_location import load_provider_config
+from dnslb.config.provider_sections import ExecConfig
 from tests.system import daemons
 from tests.system.ports import HOST, free_port
 from tests.system.stage import Stage
@@ -78,3 +80,9 @@ def test_canary_passes_with_dnsmasq(stage: Stage) -> None:
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert (stage.directory / "hosts.d/x").read_text() == ""
+
+
+def test_settings_that_init_writes_for_exec_can_be_loaded() -> None:
+    flags = {"exec-command": "x 'y z'", "exec-zones": "a.example,b.example", "exec-shared": ""}
+    section = load_provider_config({"provider": "exec", **flags}).section
+    assert section == ExecConfig(command="x 'y z'", zones=("a.example", "b.example"), shared=True)

@@ -267,6 +267,7 @@ def test_init_needs_provider_settings_for_unrecognized_name_servers(
         "the name servers of example.org are ns.example.org: run dnslb init on the primary"
         in done.stderr
     )
+    assert "use --provider exec" in done.stderr
     assert done.returncode == 1
     # With what the sentence says.
     key = f"-bind-key-file={away.directory}/dnslb.key"

@@ -18,7 +18,7 @@ from dnslb.cli.init.local_servers import LocalNameServers
 from dnslb.cli.init.local_zone_model import LocalZone
 from dnslb.cli.init.powerdns_conf import DEFAULT_API, PowerDnsSettings
 from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS, check_write_permission
-from dnslb.config.config import Config
+from dnslb.config.config import FLAGS_BY_KEY, Config
 from dnslb.config.errors import ConfigProblems
 from dnslb.config.load import load_config
 from dnslb.decide.explanations import join_limited
@@ -31,6 +31,11 @@ from dnslb.verify.dns_query import NameServer
 from dnslb.verify.servers import HERE
 
 _HOW_TO_UPDATE = "--provider bind --bind-server HOST --bind-key-file FILE"
+_LOCAL_NAME = "For a local name at dnsmasq, use --provider exec (docs/providers/exec.md)"
+_BY_SCRIPT = (
+    "If the server takes no TSIG updates, like dnsmasq or Active Directory, use --provider exec "
+    "(docs/providers/exec.md)"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +240,7 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
         missing = (
             f"{zone} is served by this machine, but dnslb found no name server configuration "
             "that lists it. Give a TSIG key that may update the zone: --provider bind "
-            "--bind-server 127.0.0.1 --bind-key-file FILE"
+            f"--bind-server 127.0.0.1 --bind-key-file FILE. {_BY_SCRIPT}"
         )
         return ZoneLocation(zone, "a name server on this machine", (HERE,), missing=missing)
     # If a local name server's configuration could not be read, say so in the error. The zone may
@@ -250,15 +255,15 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
     if all(is_within(host, zone) for host in hosts):
         missing = (
             f"the name servers of {zone} are {join_limited(hosts, 3)}: run dnslb init on the "
-            f"primary, or specify the primary with {_HOW_TO_UPDATE}"
+            f"primary, or specify the primary with {_HOW_TO_UPDATE}. {_BY_SCRIPT}"
         )
     else:
         missing = (
             f"dnslb does not know how to update {zone}, whose name servers are "
             f"{join_limited(hosts, 3)}. If they are your own, specify the primary with "
             f"{_HOW_TO_UPDATE}. If they belong to a hosted DNS service, look it up in "
-            "docs/providers/octodns.md. If the service is not supported, delegate a subzone "
-            "to your own name server"
+            "docs/providers/octodns.md. For any other server or service, such as dnsmasq or Active "
+            "Directory, use --provider exec (docs/providers/exec.md)"
         )
     return ZoneLocation(zone, join_limited(hosts, 3), servers, missing=missing + unread)
 
@@ -285,7 +290,8 @@ async def _resolve_name_servers(name: str) -> tuple[str, tuple[NameServer, ...],
         zone, hosts = await SystemResolver().find_zone(name.removeprefix("*."))
         if "." not in zone:
             raise DnslbError(
-                f"no zone was found for {name}: check that it is spelled correctly and registered"
+                f"no zone was found for {name}: check that it is spelled correctly and registered. "
+                f"{_LOCAL_NAME}"
             )
         servers: list[NameServer] = []
         for host in hosts:
@@ -296,7 +302,8 @@ async def _resolve_name_servers(name: str) -> tuple[str, tuple[NameServer, ...],
                     raise
     except LookupFailed as error:
         raise DnslbError(
-            f"{name} {error}; check the network, or specify the zone's provider with --provider"
+            f"{name} {error}; check the network, or specify the zone's provider with --provider. "
+            f"{_LOCAL_NAME}"
         ) from error
     return zone, tuple(sorted(servers, key=lambda one: ":" in one.address)), hosts
 
@@ -337,6 +344,8 @@ def provider_toml_lines(place: Sequence[ZoneLocation]) -> list[str]:
 
 def _toml_line(key: str, value: str) -> str:
     """Return the TOML line for a setting whose value is given as on the command line."""
+    if FLAGS_BY_KEY[key].kind.is_switch:
+        return f"{key} = {json.dumps(FLAGS_BY_KEY[key].kind.read(value or 'true'))}"
     if key not in ("cloudflare-zones", "route53-zones"):
         return f"{key} = {json.dumps(value)}"
     ids = dict(pair.strip().partition("=")[::2] for pair in value.split(","))

@@ -177,7 +177,10 @@ def _statements(tokens: list[str]) -> list[list[str]]:
     return statements
 
 
-NO_UPDATES = 'if the server does not support dynamic updates (NSD), use provider = "file"'
+NO_UPDATES = (
+    'if the server does not support dynamic updates (NSD), use provider = "file", or "exec" if it '
+    "has no zone files (dnsmasq)"
+)
 UNMET = frozenset({dns.rcode.NXRRSET, dns.rcode.YXRRSET, dns.rcode.NXDOMAIN, dns.rcode.YXDOMAIN})
 """The rcodes that mean that an update's prerequisite failed, so nothing was changed."""
 
@@ -293,8 +296,9 @@ def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
     rejected = f"the server {server} rejected the TSIG key {name} ({code})"
     if code == "BADKEY":
         return KeyRefused(
-            f"{rejected} because it has no key of that name{algorithm}; its named.conf "
-            f"needs the same key as the one {origin.strip() or 'that dnslb uses'}"
+            f"{rejected} because it has no key of that name{algorithm}; the server needs the "
+            f"same key as the one {origin.strip() or 'that dnslb uses'}. If it accepts only "
+            'Kerberos (Active Directory, FreeIPA), use provider = "exec"'
         )
     if code == "BADSIG":
         return KeyRefused(

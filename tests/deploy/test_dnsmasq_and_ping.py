@@ -1,0 +1,65 @@
+"""The manual's dnsmasq setup and ping checks, under the shipped units in a real systemd."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.deploy.conftest import Boot
+from tests.deploy.guides import section
+from tests.deploy.hosts import wait
+from tests.deploy.test_systemd import GUIDE, write_certificates
+from tests.tidy import ROOT
+
+PAGE = "docs/providers/exec.md"
+NAS = ("192.168.1.10", "192.168.1.11")
+WHY = "dnslbctl why nas.home.arpa || true"
+PREPARE = f"""
+cd docs/deploy/systemd
+rm /etc/systemd/system/dnslb.service.d/*
+install -m 644 -t /etc/systemd/system dnslb-agent.service
+install -d -m 700 /etc/dnslb/agent
+echo "AGENT_FLAGS=-name ams-1 -upstream https://127.0.0.1:8443" >/etc/dnslb/agent.env
+ip link add lan type veth peer name nobody && ip link set lan up && ip link set nobody up
+ip address add 192.168.1.2/24 dev lan
+ip address add {NAS[0]}/32 dev lo
+ip address add {NAS[1]}/32 dev lo
+"""
+
+
+@pytest.mark.long
+def test_ping_checks_fail_over_in_dnsmasq(boot: Boot, tmp_path: Path) -> None:
+    host = boot({"fra-1": "127.0.0.1"})["fra-1"]
+    host.run(section(str(GUIDE), "1. Install")[0])
+    host.run(PREPARE)
+    write_certificates(host, tmp_path / "pki")
+    install, start = (block.replace("sudo ", "") for block in section(PAGE, "dnsmasq"))
+    files = re.findall(r"(?ms)^```(?:ini|toml)\n(.*?)^```$", (ROOT / PAGE).read_text())
+    dnsmasq, toml, drop_in = files[:3]
+    agents = 'agents = ["fra-1", "ams-1"]\nhealthd-listen = "127.0.0.1:8443"\n'
+    toml = toml.replace("tcp://", "ping://").replace(":445", "")
+    (host.files / "etc/dnsmasq.conf").write_text(dnsmasq)
+    (host.files / "etc/dnslb/dnslb.toml").write_text(toml)
+    (host.files / "etc/systemd/system/dnslb.service.d/override.conf").write_text(drop_in)
+    host.run(install)
+    host.run("systemd-run dnsmasq --keep-in-foreground --no-resolv --user=kim --group=kim")
+    host.run("systemctl daemon-reload")
+    host.run(start)
+    (host.files / "etc/dnslb/dnslb.toml").write_text(agents + toml)
+    host.run("cp docs/deploy/systemd/*.d/agents.conf /etc/systemd/system/dnslb.service.d")
+    host.run("systemctl daemon-reload && systemctl restart dnslb dnslb-agent")
+
+    def served() -> set[str]:
+        return set(host.run("dig +short nas.home.arpa @127.0.0.1").split())
+
+    wait(lambda: re.search("ams-1 .*ping_group_range", host.run(WHY)) is not None)
+    assert served() == set()
+    # The host's own /proc/sys is read-only. A new network namespace allows no group to ping.
+    allow = "echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range"
+    subprocess.run(["nsenter", f"--target={host.pid}", "--net", "sh", "-c", allow], check=True)
+    wait(lambda: served() == set(NAS))
+    host.run(f"ip address del {NAS[1]}/32 dev lo")
+    wait(lambda: served() == {NAS[0]})
