@@ -19,6 +19,7 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks import http, http_diagnosis
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.http_codec import NOT_HTTP
+from dnslb.sources.prober.checks.http_diagnosis import excerpt_of
 from dnslb.sources.prober.prober import Prober
 from tests.patience import PATIENCE_S
 from tests.sources import endpoints
@@ -186,3 +187,22 @@ async def test_advice_is_included_in_report_and_repeated_unchanged() -> None:
         nursery.cancel_scope.cancel()
     first = next(i for i, message in enumerate(messages) if "check passes" in message)
     assert len(set(messages[first:])) == 1
+
+
+@pytest.mark.parametrize(
+    ("page", "excerpt"),
+    [
+        (b"<html><head><title>x</title></head><body><h1>No</h1> database", "No database"),
+        (b"<head><title>x</title><BODY>no closing tag", "no closing tag"),
+        (b"a<!-- <b> --><script>if (1 > 0) x()</script >b<style>p {}", "a b"),
+        (b"free space < 1%", "free space < 1%"),
+    ],
+)
+def test_excerpt_has_only_the_visible_text(page: bytes, excerpt: str) -> None:
+    assert excerpt_of(page) == excerpt
+
+
+@pytest.mark.parametrize("unclosed", [b"<!--", b"<script ", b"<style>", b"<head>", b"<"])
+def test_excerpt_of_unclosed_markup_takes_linear_time(unclosed: bytes) -> None:
+    """With quadratic work, a page of this size would run into the test's timeout."""
+    assert excerpt_of(b"down " + unclosed * 1_000_000).startswith("down")

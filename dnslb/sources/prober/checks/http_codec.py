@@ -330,14 +330,14 @@ class CheckExchange:
             length = headers.get(b"content-length", b"")
             size = int(length) if length.isdigit() and len(length) < 10 else SEARCHED_BYTES_MAX
             return (yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX)))
-        body = b""
+        body = bytearray()
         while len(body) < SEARCHED_BYTES_MAX and (line := (yield from self._read_line())):
             digits = line.partition(b";")[0].strip()
             if not _CHUNK_SIZE.fullmatch(digits) or (size := int(digits, 16)) == 0:
                 break
             body += yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX - len(body)))
             yield from self._read_line()  # the CRLF after the chunk
-        return body
+        return bytes(body)
 
     def _read_bytes(self, size: int) -> Generator[None, None, bytes]:
         """Read ``size`` bytes, or fewer if the connection closes first."""

@@ -29,8 +29,12 @@ from dnslb.sources.prober.checks.proxy_protocol_detection import (
 from dnslb.sources.prober.result import CheckFailed
 
 WORDS_LENGTH_MAX = 80
+# An unclosed element or comment extends to the end of the page, as in a browser. If it failed to
+# match instead, the search would restart at each later "<" and take quadratic time.
 _MARKUP = re.compile(
-    rb"<(head|script|style)\b.*?</\1\s*>|<!--.*?-->|<[^>]*>", re.DOTALL | re.IGNORECASE
+    rb"<head\b.*?(?:</head\s*>|(?=<body\b)|\Z)|<(script|style)\b.*?(?:</\1\s*>|\Z)"
+    rb"|<!--.*?(?:-->|\Z)|<[^<>]*>",
+    re.DOTALL | re.IGNORECASE,
 )
 _UNAUTHORIZED = Reason("status", status=401)
 _SET_SERVER_NAME = "set server-name to a name in the certificate"
@@ -151,7 +155,12 @@ async def _body_excerpt(monitor: Monitor, trust: TrustStore) -> str:
         answer = await http.send_request(any_answer, http.first_target(monitor), trust, None)
     except CheckFailed:
         return ""
-    text = " ".join(_MARKUP.sub(b" ", answer.body).decode(errors="replace").split())
+    return excerpt_of(answer.body)
+
+
+def excerpt_of(page: bytes) -> str:
+    """Return the start of a page as plain text; "" if it might contain a secret."""
+    text = " ".join(_MARKUP.sub(b" ", page).decode(errors="replace").split())
     if _MAY_BE_SECRET.search(text[: 2 * WORDS_LENGTH_MAX]):
         return ""
     return text if len(text) <= WORDS_LENGTH_MAX else text[: WORDS_LENGTH_MAX - 1] + "…"
