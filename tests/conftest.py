@@ -27,9 +27,10 @@ __all__ = ["kube", "kube_apiserver"]
 
 pytest_addoption = workers.pytest_addoption
 
-# Each run repeats the one before; only the long run searches where nobody has looked.
+# Each run repeats the one before; only the long and soak runs try new examples.
 hypothesis.settings.register_profile("exact", max_examples=50, derandomize=True, deadline=None)
-hypothesis.settings.register_profile("long", max_examples=2000, deadline=None, print_blob=True)
+hypothesis.settings.register_profile("long", max_examples=300, deadline=None, print_blob=True)
+hypothesis.settings.register_profile("soak", max_examples=2000, deadline=None, print_blob=True)
 hypothesis.settings.load_profile("exact")
 
 
