@@ -34,6 +34,7 @@ from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.http.server import HttpServer
 from dnslb.net.journald import JournaldFormatter, is_journald_stream, print_error
 from dnslb.net.listeners import bound_port, join_address, open_tcp
+from dnslb.net.log_queue import queued_stderr
 from dnslb.net.sdnotify import SystemdNotifier
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context
 from dnslb.sources.prober.checks.http import TrustStore
@@ -60,7 +61,15 @@ def run(argv: Sequence[str]) -> int:
         findings.error("", str(error))
     if context is None or findings.has_errors:
         return _print_errors(list(map(str, findings.problems)))
-    _set_up_logging(options)
+    with queued_stderr():
+        _set_up_logging(options)
+        return _start(options, context, TrustStore(agent_certificate=certificate), findings)
+
+
+def _start(
+    options: Options, context: ReloadingContext, trust: TrustStore, findings: ProblemCollector
+) -> int:
+    """Log the startup warnings, run the agent until it stops, and return its exit code."""
     log.info("dnslb %s starting as an agent", __version__)
     raise_descriptor_limit()
     for warning in findings.warnings:
@@ -76,7 +85,7 @@ def run(argv: Sequence[str]) -> int:
         )
     faults: list[str] = []
     try:
-        trio.run(_run, options, context, TrustStore(agent_certificate=certificate))
+        trio.run(_run, options, context, trust)
     except* LocalError as group:
         faults += [str(error) for error in leaf_exceptions(group)]
     return _print_errors(faults) if faults else 0

@@ -161,19 +161,21 @@ def _run_daemon(argv: Sequence[str]) -> int:
 
     from dnslb.config.load import load_config  # noqa: PLC0415
     from dnslb.daemon.logs import set_up_logging  # noqa: PLC0415
+    from dnslb.net.log_queue import queued_stderr  # noqa: PLC0415
 
     config = load_config(argv, os.environ, at_start=True)
-    set_up_logging(debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
-    logging.getLogger(__name__).info(
-        "dnslb %s starting", __version__, extra={"fields": {"version": __version__}}
-    )
-    for fault in config.faults:
-        logging.getLogger(__name__).error("%s", fault)
-    for warning in config.warnings:
-        logging.getLogger(__name__).warning("%s", warning)
-    from dnslb.daemon.process import run_process  # noqa: PLC0415 - the slowest: errors come first
+    with queued_stderr():
+        set_up_logging(debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
+        logging.getLogger(__name__).info(
+            "dnslb %s starting", __version__, extra={"fields": {"version": __version__}}
+        )
+        for fault in config.faults:
+            logging.getLogger(__name__).error("%s", fault)
+        for warning in config.warnings:
+            logging.getLogger(__name__).warning("%s", warning)
+        from dnslb.daemon.process import run_process  # noqa: PLC0415 - slow, so errors come first
 
-    return run_process(config, lambda: load_config(argv, os.environ))
+        return run_process(config, lambda: load_config(argv, os.environ))
 
 
 def _load(module: str) -> Callable[[Sequence[str]], int]:

@@ -27,6 +27,7 @@ from dnslb.decide import explanations
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
 from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit, return_freed_memory
 from dnslb.net.file_io_timeouts import BackgroundCall
+from dnslb.net.log_queue import drain_stderr
 from dnslb.net.sdnotify import SystemdNotifier
 
 log = logging.getLogger(__name__)
@@ -142,7 +143,7 @@ async def _handle_signals(
             name = signal.Signals(number).name
             if stopping:
                 log.warning("received %s again: exiting immediately", name)
-                os._exit(1)
+                _exit_now()
             stopping = True
             log.info("received %s: stopping", name)
             notifier.stopping("stopping")
@@ -191,10 +192,15 @@ class _ExitWatchdog:
         os.read(self._read, 1)
         time.sleep(EXIT_S_MAX)
         with contextlib.suppress(TimeoutError):
-            # Limit the time for the last log line, since the log's destination may be what hangs.
-            BackgroundCall(_log_forced_exit).result(LAST_WORDS_S_MAX)
-        os._exit(1)
+            # Limit the time for the last log line, since a hung thread may hold the log's lock.
+            BackgroundCall(_log_forced_exit).result(LAST_WORDS_S_MAX / 2)
+        _exit_now()
 
 
 def _log_forced_exit() -> None:
     log.error("shutdown did not finish within %g s; forcing exit", EXIT_S_MAX)
+
+
+def _exit_now() -> None:
+    drain_stderr(LAST_WORDS_S_MAX / 2)
+    os._exit(1)

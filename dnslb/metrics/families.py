@@ -32,6 +32,7 @@ from dnslb.model.status import (
     StatusAlert,
     ZoneView,
 )
+from dnslb.net.log_queue import dropped_log_lines
 
 SYNC_MS_BOUNDS = tuple(20.0 * 2**k for k in range(10))
 """The bucket bounds of the Go program's histograms, in milliseconds."""
@@ -343,6 +344,11 @@ _PROCESS: tuple[_Metric[_ProcessScrape], ...] = (
         lambda s: process.memory_bytes(resident=True),
     ),
     _gauge("process_start_time_seconds", "When this process started.", lambda s: s.started_wall),
+    _counter(
+        "dnslb_log_lines_dropped_total",
+        "Log lines dropped because standard error was not writable.",
+        lambda s: dropped_log_lines(),
+    ),
 )
 _CHECKS: tuple[_Metric[_ProcessScrape], ...] = (
     _gauge(

@@ -1,0 +1,88 @@
+"""A log reader that stalls blocks neither the daemon nor the agent, and lost lines are counted."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import logging
+import os
+import sys
+from collections.abc import Iterator
+from typing import BinaryIO
+
+import pytest
+
+from dnslb.agent import main as agent_main
+from dnslb.cli.main import run as run_dnslb
+from dnslb.daemon import process
+from dnslb.net import log_queue
+from dnslb.net.log_queue import LogQueue, dropped_log_lines
+from tests.doubles.pki import Authority
+from tests.patience import PATIENCE_S
+
+log = logging.getLogger("dnslb.tests")
+
+
+@pytest.fixture
+def full_pipe() -> Iterator[tuple[BinaryIO, int]]:
+    """A blocking pipe that empty lines have filled."""
+    read, write = os.pipe()
+    os.set_blocking(write, False)
+    with contextlib.suppress(BlockingIOError):
+        while True:
+            os.write(write, b"\n" * 4096)
+    os.set_blocking(write, True)
+    with open(read, "rb") as reader:
+        yield reader, write
+    os.close(write)
+
+
+def next_line(reader: BinaryIO) -> str:
+    return next(line for line in reader if line != b"\n").decode().rstrip()
+
+
+@pytest.mark.parametrize("is_blocking", [True, False])
+def test_stalled_reader_gets_the_oldest_lines_and_the_number_dropped(full_pipe, is_blocking):
+    reader, write = full_pipe
+    os.set_blocking(write, is_blocking)
+    queue = LogQueue(write, "ascii", bytes_max=1000)
+    logging.getLogger().handlers[:] = [logging.StreamHandler(queue)]
+    for number in range(500):
+        log.warning("line %04d", number)
+    assert queue.dropped == 400
+    assert [next_line(reader) for _ in range(100)] == [f"line {n:04d}" for n in range(100)]
+    assert next_line(reader) == "log lines dropped while standard error was not writable: 400"
+    log.warning("café")
+    assert next_line(reader) == "caf\\xe9"
+    queue.stop()
+
+
+def test_lines_that_a_full_disk_rejects_are_counted(monkeypatch):
+    with open("/dev/full", "wb") as full:
+        queue = LogQueue(full.fileno(), "utf-8")
+        queue.write("one\ntwo\n")
+        queue.drain(PATIENCE_S)
+        queue.stop()
+    monkeypatch.setattr(sys, "stderr", queue)
+    assert dropped_log_lines() == 2
+
+
+@pytest.mark.parametrize("program", ["daemon", "agent"])
+def test_program_runs_and_exits_while_its_log_is_stalled(full_pipe, monkeypatch, tmp_path, program):
+    async def run(*_):
+        log.warning("running")
+
+    reader, write = full_pipe
+    monkeypatch.setattr(log_queue, "EXIT_WAIT_S", 0.0)
+    monkeypatch.setattr(process, "_main", run)
+    monkeypatch.setattr(agent_main, "_run", run)
+    argv = ["run", "--election", "singleton", "--state-dir", str(tmp_path)]
+    if program == "agent":
+        files = Authority(tmp_path).issue("agent")
+        argv = ["agent", "--upstream", "https://127.0.0.1:1", "--ca", str(files.ca)]
+        argv += ["--crt", str(files.cert), "--key", str(files.key)]
+    stderr = io.TextIOWrapper(io.FileIO(write, "w", closefd=False), "utf-8", write_through=True)
+    with stderr, contextlib.redirect_stderr(stderr):
+        assert run_dnslb(argv) == 0
+    while "running" not in next_line(reader):
+        pass
