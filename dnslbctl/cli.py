@@ -146,6 +146,7 @@ _CHECK = Option(
     "print only warnings and critical alerts; exit with 1 if there are any, or with 4 if "
     "there is no leader",
 )
+_CHECK_SYNC = Option("--check", "", "exit with 1 if the sync fails or a critical problem remains")
 _CSV = Option("--csv", "", "print CSV")
 _DELETE = Option("--delete", "", "also delete its DNS records (default: keep them)")
 _FOLLOW = Option("-f", "", "follow new events until the daemon stops")
@@ -260,7 +261,11 @@ COMMANDS = (
         "released",
     ),
     CommandSpec(
-        "sync", "re-read records from the DNS provider now", "[NAME|ZONE...]", completes="scopes"
+        "sync",
+        "re-read records from the DNS provider now",
+        "[NAME|ZONE...]",
+        [_CHECK_SYNC],
+        "scopes",
     ),
     CommandSpec("learn", "reset the auto-detected checks of a name", "NAME", completes="names"),
     CommandSpec("reload", "reload the configuration"),

@@ -129,10 +129,10 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "sync": (
         (
-            "Without arguments, it reads all zones. It exits with 0 even if a zone cannot be read "
-            "or updated; in scripts, check zones[].error in dnslbctl --json status on the leader."
+            "Without arguments, it reads all zones. It waits for the resulting changes, and "
+            "reports what is still wrong. Without --check, it exits with 0 even then."
         ),
-        "sync example.org",
+        "sync example.org --check",
     ),
     "learn": (
         (

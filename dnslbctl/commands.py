@@ -99,6 +99,17 @@ def forward_command(session: CommandSession) -> int:
     return perform(session, session.call.verb, session.call.arguments)
 
 
+def sync(session: CommandSession) -> int:
+    """Run `sync`. With --check, fail unless the daemon confirms that nothing is wrong."""
+    reply = send_command(session, "sync", session.call.arguments)
+    show_reply(session, reply)
+    if not session.call.has("--check") or reply.get("clean"):
+        return 0
+    if "clean" not in reply:
+        raise Failed("the sync was run, but --check needs a daemon and leader of 0.4.0 or later")
+    raise Failed("--check failed: the sync is incomplete, or a critical problem remains")
+
+
 def release(session: CommandSession) -> int:
     delete = session.call.has("--delete")
     return perform(session, "release", session.call.arguments, delete=delete)
@@ -273,7 +284,7 @@ HANDLERS: dict[str, Callable[[CommandSession], int]] = {
     "approve": forward_command,
     "drop": forward_command,
     "release": release,
-    "sync": forward_command,
+    "sync": sync,
     "learn": forward_command,
     "reload": reload,
     "raft": raft,

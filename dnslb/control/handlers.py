@@ -430,8 +430,9 @@ class ControlHandlers:
             return self._leader_error(error)
         except CommandRefused as error:
             return self._error(409, str(error))
+        clean = {} if reply.clean is None else {"clean": reply.clean}
         return self._json(
-            {"ok": reply.ok, "sentences": list(reply.sentences)}, 200 if reply.ok else 409
+            {"ok": reply.ok, "sentences": list(reply.sentences), **clean}, 200 if reply.ok else 409
         )
 
     async def raft(self, request: ServerRequest) -> Response:

@@ -118,6 +118,8 @@ def effective_wall(
             found.append(answered + (0 if is_wanted else PROXY_SETTLE_S))
         elif not is_wanted:
             found += _cache_expiries(view, address, mine, answered)
+            if (old := status.old_ttls.get(key)) is not None:
+                found += (old.until_wall, answered + old.served_ttl)
     return max(found)
 
 

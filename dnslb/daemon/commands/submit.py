@@ -19,6 +19,7 @@ from dnslb.daemon.commands.outcome import (
     describe_result,
     endpoints_awaiting_recovery,
     is_settled,
+    is_sync_clean,
     published_of,
 )
 from dnslb.daemon.coordinators.base import Coordinator
@@ -129,7 +130,7 @@ class DaemonOperations:
             if command.kind == "clear":
                 await self._wait_checked(answer)
             await self._status.wait_value(
-                lambda status: is_settled(status, command, found, given.wall)
+                lambda status: is_settled(status, command, found, given.wall, timeout_s)
             )
             late = ()
         if answer is None:
@@ -142,7 +143,10 @@ class DaemonOperations:
         if command.wait:
             lagging = waiting.lagging(self._status.value, answer)
             return CommandReply(False, (*late, *detail, *lagging), waited=True)
-        return CommandReply(True, (answer.sentence, *detail, *late))
+        clean = None
+        if command.kind == "sync":
+            clean = not late and is_sync_clean(self._status.value, command)
+        return CommandReply(True, (answer.sentence, *detail, *late), clean=clean)
 
     async def _wait_propagated(
         self,
