@@ -162,3 +162,24 @@ def test_broken_zone_file_raises_an_alert_without_verification_servers(
 def rows(stage: Stage, kind: str) -> list[str]:
     """The severities of the attention rows of this kind."""
     return [r["severity"] for r in stage.json("status")["attention"] if r["kind"] == kind]
+
+
+def test_sync_check_after_deploying_a_template_waits_for_the_records_and_the_reload(
+    stage: Stage,
+) -> None:
+    works = stage.directory / "works"
+    works.touch()
+    stage.more = f'file-reload-command = "test -e {works}"\n'
+    stage.configure()
+    template = stage.zone.read_text()
+    stage.start()
+    stage.wait_answer("1", "2")
+    stage.zone.write_text(template)
+    done = stage.ctl("sync", "example.org", "--check")
+    assert (done.returncode, stage.answer()) == (0, {"1", "2"}), done.stdout
+    works.unlink()
+    stage.zone.write_text(template)
+    done = stage.ctl("sync", "example.org", "--check")
+    assert done.returncode == 1
+    assert "critical: " in done.stdout
+    assert stage.ctl("sync").returncode == 0

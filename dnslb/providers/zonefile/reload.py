@@ -126,6 +126,7 @@ class ReloadQueue:
         self._left: dict[str, None] = {}
         self._caught_up: set[str] = set()
         self._wakeup = trio.Event()
+        self._alerts: Alerts | None = None
         self.set_command(command)
 
     def set_command(self, command: ReloadCommand | None) -> None:
@@ -182,6 +183,9 @@ class ReloadQueue:
                 del self._due[zone]
             if proof := loaded[zone]:
                 self._versions.record_reload(zone, proof)
+        if batch.failure is not None and self._alerts is not None:
+            # Raise the alert before the write ends, so that a waiting `dnslbctl sync` sees it.
+            self._raise_alert(self._alerts, self._failed)
         self._wakeup.set()
 
     def _reload_digest(self, command: ReloadCommand, zone: str) -> str | None:
@@ -221,7 +225,7 @@ class ReloadQueue:
 
     async def run(self, alerts: Alerts) -> None:
         """Finish cancelled reloads, retry failed ones and maintain the alert, until cancelled."""
-        attempt = 0
+        self._alerts, attempt = alerts, 0
         while True:
             await self._finish_cancelled()
             attempt = attempt + 1 if self._failed else 0
