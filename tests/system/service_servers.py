@@ -61,7 +61,18 @@ def _mariadb(home: Path, port: int, account: str, *options: str) -> Command:
     ]
 
 
-def _postfix(home: Path, port: int, *settings: str) -> Command:
+def _pgbouncer(home: Path, port: int) -> Command:
+    """Return the command of a pooler whose database is down."""
+    config = _written(
+        home / "pgbouncer.ini",
+        f"[databases]\n* = host=127.0.0.1 port={free_port()} auth_user=postgres\n[pgbouncer]",
+        f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = md5",
+        "auth_file = " + _written(home / "users", '"postgres" "unused"'),
+    )
+    return [program("pgbouncer"), "-u", "nobody", config]
+
+
+def _postfix(home: Path, port: int, *settings: str, front: str = "- smtpd") -> Command:
     postfix = program("postfix")
     (home / "queue").mkdir()
     _written(
@@ -79,7 +90,8 @@ def _postfix(home: Path, port: int, *settings: str) -> Command:
     )
     _written(
         home / "master.cf",
-        f"127.0.0.1:{port} inet n - n - - smtpd",
+        f"127.0.0.1:{port} inet n - n - {front}",
+        "smtpd pass - - n - - smtpd",
         "proxymap unix - - n - - proxymap",
         "postlog unix-dgram n - n - 1 postlogd",
     )
@@ -144,6 +156,14 @@ COMMANDS: Mapping[str, Callable[[Path, int], Command]] = {
     "mysql": lambda home, port: _mariadb(home, port, "dnslb@'%'"),
     "mysql-without-account": lambda home, port: _mariadb(home, port, "app@'%' IDENTIFIED BY 'pw'"),
     "smtp": _postfix,
+    "postscreen": lambda home, port: _postfix(
+        home,
+        port,
+        "mynetworks = 192.0.2.1",
+        "postscreen_greet_action = enforce",
+        front="1 postscreen",
+    ),
+    "pgbouncer": _pgbouncer,
     "imap": _dovecot,
     "ssh": _sshd,
     "ldap": _slapd,

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import signal
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 import trio
 
 from dnslb.model.http_options import SourcedValue
 from dnslb.model.monitor import Monitor
-from dnslb.model.service_protocols import Role, service_named
+from dnslb.model.service_protocols import SMTP_GREETING_S, Role, service_named
 from dnslb.sources.prober.checks import mysql
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
@@ -116,18 +117,64 @@ async def test_role_check_follows_a_redis_failover() -> None:
         )
         return (await check_once(monitor, CheckContext(TrustStore()))).healthy
 
-    async def command(*words: str) -> None:
-        cli = [program("redis-cli"), "-p", str(server.port), *words]
-        await trio.run_process(cli, capture_stdout=True)
-
     with running("redis") as server, closing(Checker("redis", server)) as checker:
         await checker.until(SUCCESS)
         assert (await has("primary"), await has("replica")) == (True, False)
-        await command("replicaof", "127.0.0.1", str(server.port))
-        await command("config", "set", "requirepass", "pw")
+        await redis_cli(server, "replicaof", "127.0.0.1", str(server.port))
+        await redis_cli(server, "config", "set", "requirepass", "pw")
         assert (await has("primary"), await has("replica")) == (False, False)  # not synchronized
         assert await has("replica", "wrong") is None
         assert await checker.check() == SUCCESS
+
+
+async def redis_cli(server: Server, *words: str) -> None:
+    await trio.run_process(
+        [program("redis-cli"), "-p", str(server.port), *words], capture_stdout=True
+    )
+
+
+async def until_message(monitor: Monitor, text: str) -> CheckResult:
+    """Repeat a check, each time as a new process would, until its message contains ``text``."""
+    with trio.fail_after(PATIENCE_S):
+        while True:
+            if text in (result := await check_once(monitor, CheckContext(TrustStore()))).message:
+                return result
+            await trio.sleep(0.1)
+
+
+async def test_replica_is_healthy_once_synchronized_and_while_it_serves_reads() -> None:
+    with running("redis") as primary, running("redis") as server:
+        plain = Monitor("tcp", "127.0.0.1", server.port, timeout_s=9, service="redis")
+        monitor = replace(plain, role="replica", user="me", password=SourcedValue("", "pw"))
+        await until_message(plain, "success")
+        await redis_cli(server, "acl", "setuser", "me", "on", ">pw", "+ping", "+role", "+info")
+        primary.send_signal(signal.SIGSTOP)
+        await redis_cli(server, "replicaof", "127.0.0.1", str(primary.port))
+        assert (await until_message(monitor, "has not synchronized")).healthy is False
+        primary.send_signal(signal.SIGCONT)
+        await until_message(monitor, "success")
+        primary.stop()
+        await redis_cli(server, "config", "set", "requirepass", "other")
+        assert await check_once(monitor, CheckContext(TrustStore())) == SUCCESS
+        await redis_cli(server, "-a", "other", "config", "set", "replica-serve-stale-data", "no")
+        assert (await until_message(replace(monitor, role=None), "MASTERDOWN")).healthy is False
+        assert await check_once(plain, CheckContext(TrustStore())) == SUCCESS  # NOAUTH hides it
+
+
+async def test_pooler_that_reports_a_failed_database_is_down() -> None:
+    with running("pgbouncer") as server:
+        monitor = Monitor("tcp", "127.0.0.1", server.port, service="postgres")
+        assert (await until_message(monitor, "login has been failing")).healthy is False
+
+
+async def test_postscreen_passes_with_any_timeout_and_sees_no_early_command() -> None:
+    with running("postscreen") as server:
+        monitor = Monitor("tcp", "127.0.0.1", server.port, service="smtp")
+        await until_message(monitor, "success")
+        await until_message(replace(monitor, greeting_s=SMTP_GREETING_S), "success")
+        log = "\n".join(await settled_log(server))
+    assert "PASS NEW" in log
+    assert "PREGREET" not in log
 
 
 async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> None:
