@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from dnslb.config.errors import describe_found
@@ -78,7 +79,8 @@ def _read_source(
         if len(text) > SOURCE_LENGTH_MAX:
             raise InvalidValue(f"a k8s:// URL may have at most {SOURCE_LENGTH_MAX} characters")
         source, check = read_url(text)
-        return EndpointSource(source.place, (pattern(check.protocol, check.path, check.port),))
+        endpoint = pattern(check.protocol, check.path, check.port)
+        return EndpointSource(source.place, (replace(endpoint, priority=check.priority),))
     if isinstance(text, str) and len(text) <= SOURCE_LENGTH_MAX and text.isprintable():
         if text.startswith("/"):
             return EndpointSource(text, (pattern("tcp"), pattern("http")))

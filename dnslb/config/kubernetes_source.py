@@ -14,6 +14,7 @@ from urllib.parse import quote, unquote, unquote_plus
 
 from dnslb.config.errors import steering_hint, typo_hint
 from dnslb.errors import InvalidValue
+from dnslb.model.loadbalancer import PRIORITY_MAX
 from dnslb.model.monitor import HTTP_PORTS
 from dnslb.model.site_names import to_site
 
@@ -21,7 +22,16 @@ K8S = "k8s://"
 K8S_FEATURE = "Endpoint discovery with k8s://"
 Resource = Literal["nodes", "services", "ingresses", "gateways"]
 _NAMESPACED: tuple[Resource, ...] = ("services", "ingresses", "gateways")
-_PARAMETERS = ("check", "kubeconfig", "site", "selector", "publish")
+_PARAMETERS = (
+    "check",
+    "check-address",
+    "kubeconfig",
+    "context",
+    "site",
+    "priority",
+    "selector",
+    "publish",
+)
 _FORMS = (
     "expected k8s://nodes or k8s://NAMESPACE/RESOURCE/NAME, where RESOURCE is services, ingresses "
     "or gateways"
@@ -45,10 +55,17 @@ class KubernetesSource(NamedTuple):
     name: str = ""
     selector: str = ""
     """The label selector for nodes; "" selects all nodes."""
-    publishes_internal: bool = False
-    """Whether a node's internal address is published instead of its external one."""
+    publish: str = ""
+    """Which addresses to publish: ``internal``, ``external``, or "" for the default.
+
+    The default is a node's external address, and every address in another object's status.
+    """
+    checks_external: bool = False
+    """Whether a node is checked at its external address instead of its internal one."""
     kubeconfig: str = ""
     """The path of the kubeconfig; "" for the cluster in which dnslb runs."""
+    context: str = ""
+    """The kubeconfig's context; "" for the one that is current at startup."""
     site: str = ""
     """The site of all endpoints; "" takes a node's site from its zone label."""
 
@@ -56,13 +73,15 @@ class KubernetesSource(NamedTuple):
     def place(self) -> str:
         """The canonical URL, under which the discovered endpoints are stored.
 
-        The URL omits the health check, so that load balancers with different checks share a watch.
+        It omits ``check`` and ``priority``, so that sources that differ only in them share a watch.
         """
         path = f"{self.namespace}/{self.resource}/{self.name}" if self.name else self.resource
         values = {
             "selector": self.selector,
-            "publish": "internal" if self.publishes_internal else "",
+            "publish": self.publish,
+            "check-address": "external" if self.checks_external else "",
             "kubeconfig": self.kubeconfig,
+            "context": self.context,
             "site": self.site,
         }
         query = "&".join(f"{key}={quote(value)}" for key, value in values.items() if value)
@@ -70,40 +89,51 @@ class KubernetesSource(NamedTuple):
 
 
 class SourceCheck(NamedTuple):
-    """The health check that the parameter ``check`` sets for all endpoints of a source."""
+    """The health check and the priority of all endpoints of a source."""
 
     protocol: str
     port: int
     path: str
+    priority: int = 0
 
 
 def read_url(url: str) -> tuple[KubernetesSource, SourceCheck]:
     """Parse a configured ``k8s://`` URL. Raises `InvalidValue`."""
     source = read_place(url)
-    if (check := _read_parameters(url).get("check")) is None:
+    given = _read_parameters(url)
+    if (check := given.get("check")) is None:
         raise InvalidValue(
             f"the source {source.place} has no health check; add a parameter such as "
             f"{_CHECK_EXAMPLES}"
         )
-    return source, _read_check(check)
+    priority = given.get("priority", "0")
+    if not (re.fullmatch("[0-9]{1,4}", priority) and int(priority) <= PRIORITY_MAX):
+        raise InvalidValue(
+            f"invalid parameter priority: expected a whole number from 0 to {PRIORITY_MAX}"
+        )
+    return source, _read_check(check)._replace(priority=int(priority))
 
 
 def read_place(url: str) -> KubernetesSource:
     """Parse a ``k8s://`` URL, ignoring its health check. Raises `InvalidValue`."""
     source = _read_path(url.removeprefix(K8S).partition("?")[0])
     given = _read_parameters(url)
-    for key in ("selector", "publish"):
+    for key in ("selector", "check-address"):
         if key in given and source.resource != "nodes":
             raise InvalidValue(f"the parameter {key} applies only to k8s://nodes; remove it")
-    if given.get("publish", "external") not in ("internal", "external"):
-        raise InvalidValue("invalid parameter publish: expected internal or external")
+    for key in ("publish", "check-address"):
+        if given.get(key, "external") not in ("internal", "external"):
+            raise InvalidValue(f"invalid parameter {key}: expected internal or external")
+    publish = given.get("publish", "")
     if not given.get("kubeconfig", "/").startswith("/"):
         raise InvalidValue(
             "invalid parameter kubeconfig: expected an absolute path, such as /etc/dnslb/ams.yaml"
         )
     return source._replace(
         selector=_read_selector(given["selector"]) if "selector" in given else "",
-        publishes_internal=given.get("publish") == "internal",
+        publish="" if (source.resource, publish) == ("nodes", "external") else publish,
+        checks_external=given.get("check-address") == "external",
+        context=given.get("context", ""),
         kubeconfig=given.get("kubeconfig", ""),
         site=to_site(given["site"]) if "site" in given else "",
     )

@@ -22,16 +22,18 @@ from dnslb.config.file_sd_targets import ListedTarget, read_targets
 from dnslb.config.kubernetes_source import K8S, read_place
 from dnslb.config.loadbalancers import ENDPOINTS_MAX
 from dnslb.daemon.kubernetes_discovery.advice import resolution_step
+from dnslb.daemon.kubernetes_discovery.objects import is_published
 from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
 from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import PRIORITY_MAX, address_limit
+from dnslb.model.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target, discovery_sources
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver, SrvRecord
 from dnslb.net.file_io_timeouts import FILE_S_MAX, BackgroundCall
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts
 
@@ -67,7 +69,8 @@ class Discovery:
       stored.
     - ``resolver``: creates a resolver; it is called once for each DNS name that is tracked.
     - ``dead``: returns the unhealthy addresses of a load balancer.
-    - ``kubeconfig``: the default for Kubernetes sources; None means the pod's service account.
+    - ``kubeconfig``: the default for Kubernetes sources; None means the pod's service account,
+      or outside a pod the variable ``KUBECONFIG``.
     """
 
     def __init__(
@@ -84,7 +87,8 @@ class Discovery:
         self._report_targets = tell
         self._resolver = resolver
         self._dead = dead
-        self._kubeconfig = kubeconfig
+        self._kubeconfigs = KubeconfigChoice(kubeconfig)
+        self._loadbalancers: Sequence[LoadBalancer] = ()
         self._watches: dict[str, SourceWatch] = {}
         self._sources: frozenset[str] = frozenset()
         self._balancers_by_source: dict[str, list[str]] = {}
@@ -111,6 +115,9 @@ class Discovery:
         for lb in settings.loadbalancers:
             for place in lb.places:
                 self._balancers_by_source[place].append(lb.name)
+        self._loadbalancers = settings.loadbalancers
+        for watch in self._watches.values():
+            watch.set_users(self._loadbalancers)
         self._all_responded.set()
         self._all_responded = trio.Event()
         self._update_watched()
@@ -139,6 +146,7 @@ class Discovery:
         """
         running: dict[str, trio.CancelScope] = {}
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._remember_contexts)
             while True:
                 revision, places = self._watched.revision, self._watched.value
                 for place in running.keys() - places:
@@ -146,10 +154,17 @@ class Discovery:
                     self._watches.pop(place, None)
                 for place in places - running.keys():
                     if place.startswith(K8S):
-                        self._watches[place] = SourceWatch(read_place(place), self._kubeconfig)
+                        self._watches[place] = SourceWatch(read_place(place), self._kubeconfigs)
+                        self._watches[place].set_users(self._loadbalancers)
                     running[place] = trio.CancelScope()
                     nursery.start_soon(self._run_source, place, running[place])
                 await self._watched.wait_changed(revision)
+
+    async def _remember_contexts(self) -> None:
+        """Note the current contexts at startup, also on a member that leads only much later."""
+        for path in {read_place(one).kubeconfig for one in self._sources if one.startswith(K8S)}:
+            remember = self._kubeconfigs.remember_context
+            await trio.to_thread.run_sync(remember, path, abandon_on_cancel=True)
 
     async def _run_source(self, place: str, scope: trio.CancelScope) -> None:
         with scope:
@@ -217,6 +232,11 @@ class Discovery:
                 found[name] = await lookup.records()
             if lookup.problem:
                 problems.append(f"{name.removesuffix('.')} {lookup.problem}")
+            if found[name] and (watch := self._watches.get(place)) is not None:
+                found[name] = tuple(one for one in found[name] if is_published(watch.source, one))
+                if not found[name] and len(rows) == len(names):
+                    kind = watch.source.publish
+                    problems.append(f"{name.removesuffix('.')} has no address for publish={kind}")
 
         async with trio.open_nursery() as nursery:
             for name, lookup in lookups.items():
@@ -256,7 +276,9 @@ class Discovery:
         if (watch := self._watches.get(place)) is not None:
             if (problem := watch.problem) is None:
                 return watch.listing.rows, []
-            return watch.listing.rows or self._stored_entries(place), [problem.sentence]
+            return watch.listing.rows or self._stored_entries(place, watch.own_names), [
+                problem.sentence
+            ]
         if not place.startswith(SRV):
             return [ListedTarget(place, Target("", name=place.removesuffix(".")))], []
         name = place.removeprefix(SRV)
@@ -278,14 +300,14 @@ class Discovery:
         ]
         return rows, [f"{name} {lookup.problem}"] if lookup.problem else []
 
-    def _stored_entries(self, place: str) -> list[ListedTarget]:
+    def _stored_entries(self, place: str, own_names: Collection[str]) -> list[ListedTarget]:
         """Rebuild a source's last list of addresses and host names from its stored endpoints.
 
         With it, dnslb keeps looking up those host names while the source itself is unavailable.
         """
         entries = (
             ListedTarget(f"{one.name}.", one._replace(host=""))
-            if one.name
+            if one.name and one.name not in own_names
             else ListedTarget("", one)
             for one in self.in_force.get(place, ())
         )
@@ -332,16 +354,17 @@ class Discovery:
         elif place.startswith("/"):
             step = "fix the file; it is reread automatically"
         elif (watch := self._watches.get(place)) is not None:
-            step = watch.problem.step if watch.problem else resolution_step(watch.source)
+            step = watch.problem.step if watch.problem else resolution_step(watch.effective)
         self._raise_alert(place, first, known, step)
 
     def _report_warnings(self, place: str) -> None:
         """Raise an alert for the warnings of a discovery source that works, or clear its alert if
         it has no warnings.
         """
-        if place in self._watches and (skipped := self._watches[place].warning) is not None:
-            text = f"{skipped.sentence}; dnslb uses the source's other endpoints"
-            self._alerts.put("warning", ALERT, place, text, skipped.step)
+        if place in self._watches and (found := self._watches[place].warnings(self._watches)):
+            others = (one.sentence.removeprefix(f"{place}: ") for one in found[1:])
+            text = "; ".join([found[0].sentence, *others])
+            self._alerts.put(found[0].severity, ALERT, place, text, found[0].step)
             return
         warnings = self._files[place].warnings if place in self._files else []
         if not warnings:

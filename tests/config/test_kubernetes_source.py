@@ -22,13 +22,23 @@ SECRET = "eyJhbGciOiJSUzI1NiJ9"
         ),
         (
             "k8s://nodes/?check=http/ready%3Ffull=1&selector=a.io/b+in+(x, y), !c&publish=internal",
-            KubernetesSource("nodes", selector="a.io/b in (x,y),!c", publishes_internal=True),
+            KubernetesSource("nodes", selector="a.io/b in (x,y),!c", publish="internal"),
             "http://0.0.0.0:80/ready?full=1",
         ),
         (
             "k8s://shop/gateways/front?check=https:443/healthz&kubeconfig=/a+b%26.yaml&site=AMS",
             KubernetesSource("gateways", "shop", "front", kubeconfig="/a+b&.yaml", site="ams"),
             "https://0.0.0.0:443/healthz",
+        ),
+        (
+            "k8s://nodes?check=tcp:1&check-address=external&context=arn:aws:eks/a@b",
+            KubernetesSource("nodes", checks_external=True, context="arn:aws:eks/a@b"),
+            "tcp://0.0.0.0:1",
+        ),
+        (
+            "k8s://shop/ingresses/a?check=tcp:1&publish=external",
+            KubernetesSource("ingresses", "shop", "a", publish="external"),
+            "tcp://0.0.0.0:1",
         ),
         (
             "k8s://nodes/services/a.b?check=tcp:1",
@@ -43,6 +53,11 @@ def test_url_gives_the_objects_and_the_check(
     (read,) = read_sources(url, {}, {})
     assert read_place(read.place) == source
     assert [pattern.monitor.url for pattern in read.patterns] == [monitor]
+
+
+def test_priority_applies_to_the_endpoints_and_keeps_what_was_discovered() -> None:
+    (read,) = read_sources("k8s://nodes?check=tcp:80&priority=2", {}, {})
+    assert (read.place, read.patterns[0].priority) == ("k8s://nodes", 2)
 
 
 def test_spelling_and_check_do_not_change_which_watch_a_source_uses() -> None:
@@ -71,6 +86,10 @@ def test_spelling_and_check_do_not_change_which_watch_a_source_uses() -> None:
         ("nodes?check=tcp:80&selector=edge:yes", "invalid label selector 'edge:yes'"),
         ("nodes?check=tcp:80&selector=a=b&c=d", "unknown parameter 'c'"),
         ("nodes?check=tcp:80&Weight=3", "see docs/guides/weights-and-geo.md"),
+        ("nodes?check=tcp:80&priority=-1", "whole number from 0 to 1000"),
+        ("nodes?check=tcp:80&priority=1001", "whole number from 0 to 1000"),
+        ("nodes?check=tcp:80&check-address=10.0.0.1", "expected internal or external"),
+        ("shop/services/a?check=tcp:80&check-address=external", "applies only to k8s://nodes"),
         ("nodes?check=tcp:80&publish=both", "expected internal or external"),
         ("nodes?check=tcp:80&kubeconfig=~/.kube/config", "expected an absolute path"),
         ("nodes?check=tcp:80&kubeconfig=/a%00", "not printable"),

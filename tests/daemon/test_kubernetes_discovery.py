@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
+import yaml
 
 from dnslb.config.endpoint_sources import read_sources
 from dnslb.daemon import discovery as discovery_module
@@ -22,7 +24,7 @@ from dnslb.daemon.kubernetes_discovery.requests import SourceRequest
 from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
 from dnslb.model import loadbalancer
 from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import EndpointSource, LoadBalancer
+from dnslb.model.loadbalancer import EndpointSource, LoadBalancer, Policy
 from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
@@ -43,20 +45,26 @@ READ_ALL = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
 
 class Resolver:
     async def find_addresses(self, name: str) -> LookupResult[str]:
-        return LookupResult((C,) if name == f"{CLOUD_NAME}." else (), 60.0)
+        known = {
+            f"{CLOUD_NAME}.": (C,),
+            "both.cloud.example.": (C, "10.0.0.3"),
+            "www.example.": (B,),
+        }
+        return LookupResult(known.get(name, ()), 60.0)
 
 
 class Leader:
     """A leader's discovery of one source, whose results are stored at once."""
 
-    def __init__(self, url: str, kubeconfig: Path | None) -> None:
+    def __init__(self, url: str, kubeconfig: Path | None, policy: Policy) -> None:
         self._alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self._status = World(settings()).start().status
         self.discovery = Discovery(
             Clock(), self._alerts, self._store, Resolver, kubeconfig=kubeconfig
         )
-        sources = read_sources(f"{url}{'&' if '?' in url else '?'}check=tcp:80", {}, {})
-        self.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
+        urls = [f"{one}{'&' if '?' in one else '?'}check=tcp:80" for one in url.split()]
+        lb = LoadBalancer("www.example", (), policy, read_sources(urls, {}, {}))
+        self.discovery.configure(Settings((lb,)))
         self.results: list[DiscoveredTargets] = []
 
     def _store(self, found: DiscoveredTargets) -> None:
@@ -74,7 +82,9 @@ class Leader:
     @property
     def alert(self) -> str:
         rows = self._alerts.merge_into(self._status).attention
-        return "".join(f"{r.sentence} | {r.next}" for r in rows if r.kind == "endpoints-from")
+        return "".join(
+            f"{r.severity}: {r.sentence} | {r.next}" for r in rows if r.kind == "endpoints-from"
+        )
 
     async def until(self, condition: Callable[[], object]) -> None:
         with trio.move_on_after(PATIENCE_S):
@@ -84,8 +94,11 @@ class Leader:
 
 
 @asynccontextmanager
-async def leading(url: str, kubeconfig: Path | None) -> AsyncIterator[Leader]:
-    leader = Leader(url, kubeconfig)
+async def leading(
+    url: str, kubeconfig: Path | None, policy: Policy | None = None
+) -> AsyncIterator[Leader]:
+    """Run the discovery of ``url``, which may be several URLs separated by spaces."""
+    leader = Leader(url, kubeconfig, policy or Policy())
     leader.discovery.set_leading(True)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(leader.discovery.run)
@@ -136,6 +149,7 @@ async def test_nodes_are_checked_internally_and_published_externally(kube: Names
             Target(B),
         ]
         assert f"node {nodes.name(3)} is skipped, because it has no ExternalIP" in leader.alert
+        assert leader.alert.startswith("info: ")
         nodes.delete(3)
         await leader.until(lambda: not leader.alert)
     async with leading(f"{nodes.url}&publish=internal&site=ams", kubeconfig) as leader:
@@ -252,7 +266,8 @@ async def test_missing_watch_permission_is_reported_while_lists_keep_working(
     nodes.allow("list")
     async with leading(nodes.url, kubeconfig) as leader:
         await leader.until(lambda: 'cannot watch resource "nodes"' in leader.alert)
-        assert "discovery.nodes=true" in leader.alert
+        assert "kubectl create clusterrole dnslb-nodes" in leader.alert
+        assert "Helm" not in leader.alert, "the chart's values do not affect a kubeconfig's user"
         nodes.add(1)
         await leader.until(lambda: leader.addresses == [A])
         nodes.allow("list", "watch")
@@ -344,7 +359,8 @@ async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
 async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
     kube: Namespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    nodes, _ = readable_nodes(kube, 1)
+    nodes, _ = Nodes(kube), kube.kubeconfig([])
+    nodes.add(1)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", HOST)
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube.server.port))
     in_pod = partial(connection.ApiServerConnection, service_account=tmp_path)
@@ -352,7 +368,10 @@ async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
     async with leading(nodes.url, None) as leader:
         await leader.until(lambda: "in a pod, mount the service account token" in leader.alert)
         (tmp_path / "ca.crt").write_bytes(kube.server.ca_file.read_bytes())
+        nodes.allow("list")
         (tmp_path / "token").write_text(kube.token())
+        await leader.until(lambda: "discovery.nodes=true" in leader.alert)
+        nodes.allow("list", "watch")
         await leader.until(lambda: leader.addresses == [A] and not leader.alert)
         nodes.cordon(1)
         await leader.until(lambda: leader.targets[0].cordoned_node)
@@ -362,5 +381,94 @@ async def test_source_without_a_cluster_advises_a_kubeconfig(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    monkeypatch.delenv("KUBECONFIG", raising=False)
     async with leading("k8s://nodes", None) as leader:
         await leader.until(lambda: "outside a pod, add kubeconfig=/PATH" in leader.alert)
+
+
+async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
+    kube: Namespace, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    nodes, kubeconfig = readable_nodes(kube, 1)
+    whole = yaml.safe_load(kubeconfig.read_text())
+    first = whole["current-context"]
+    whole["users"].append({"name": "nobody", "user": {"token": "wrong"}})
+    other = {**whole["contexts"][0]["context"], "user": "nobody"}
+    whole["contexts"].append({"name": "other", "context": other})
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    monkeypatch.setenv("KUBECONFIG", f"{kube.directory}/missing:{kubeconfig}")
+    caplog.set_level("INFO")
+    async with leading(nodes.url, None) as leader:
+        await leader.until(lambda: leader.addresses == [A])
+        assert f"uses the context {first!r} of {kubeconfig}" in caplog.text
+        kubeconfig.write_text(json.dumps({**whole, "current-context": "other"}))
+        leader.discovery.set_leading(False)
+        await trio.testing.wait_all_tasks_blocked()
+        nodes.add(2)
+        leader.discovery.set_leading(True)
+        await leader.until(lambda: leader.addresses == [A, B])
+    async with leading(f"{nodes.url}&context={first}", None) as leader:
+        await leader.until(lambda: leader.addresses == [A, B])
+    async with leading(f"{nodes.url}&context=typo", None) as leader:
+        await leader.until(lambda: "has no context 'typo'" in leader.alert)
+
+
+async def test_node_that_is_being_removed_counts_as_cordoned(kube: Namespace) -> None:
+    nodes, kubeconfig = readable_nodes(kube, 4)
+    keys = ("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted", "example.org/dedicated")
+    for number, key in enumerate(keys, 1):
+        nodes.patch(number, spec={"taints": [{"key": key, "effect": "NoSchedule"}]})
+    nodes.patch(4, metadata={"finalizers": ["example.org/termination"]})
+    nodes.delete(4)
+    async with leading(nodes.url, kubeconfig) as leader:
+        await leader.until(lambda: leader.targets)
+        assert [bool(one.cordoned_node) for one in leader.targets] == [True, True, False, True]
+
+
+async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_externally(
+    kube: Namespace,
+) -> None:
+    nodes, kubeconfig = readable_nodes(kube, 0)
+    for number, address in enumerate((A, B), 1):
+        nodes.add(number, [("InternalIP", "10.0.0.1"), ("ExternalIP", address)], {"n": str(number)})
+    first, second = f"{nodes.url},n=1", f"{nodes.url},n=2"
+    async with leading(f"{first} {second}", kubeconfig) as leader:
+        await leader.until(lambda: "is checked at 10.0.0.1, but so is another node" in leader.alert)
+    urls = f"{first} {first}&publish=internal {second}&check-address=external"
+    async with leading(urls, kubeconfig) as leader:
+        await leader.until(lambda: len(leader.results) >= 3)
+        assert (Target(B),) in [v for one in leader.results for v in one.values()]
+        assert not leader.alert
+
+
+@pytest.mark.parametrize(
+    ("query", "status", "addresses", "alert"),
+    [
+        ("", (A, "10.0.0.1"), [A, "10.0.0.1"], "warning: .* both public and private addresses"),
+        ("", ("10.0.0.1", "fd00::1"), ["10.0.0.1", "fd00::1"], "$"),
+        ("?publish=external", (A, "10.0.0.1"), [A], "info: .* 10.0.0.1 is skipped"),
+        ("?publish=internal", (A,), [], f"warning: .* {A} is skipped"),
+        ("?publish=internal", ("both.cloud.example",), ["10.0.0.3"], "$"),
+        ("?publish=internal", (CLOUD_NAME,), [], "warning: .* no address for publish=internal"),
+        ("", (A, "www.example"), [A], "info: .* dnslb publishes that name"),
+        ("", ("www.example",), [], "warning: .* dnslb publishes that name"),
+    ],
+)
+async def test_status_entries_that_are_ignored_or_doubtful_are_reported(
+    kube: Namespace, query: str, status: tuple[str, ...], addresses: list[str], alert: str
+) -> None:
+    create_object(kube, "services", "front")
+    set_addresses(kube, "services", "front", *status)
+    url = f"k8s://{kube.name}/services/front{query}"
+    async with leading(url, kube.kubeconfig([READ_ALL])) as leader:
+        await leader.until(lambda: leader.addresses == addresses and re.match(alert, leader.alert))
+
+
+async def test_address_without_a_host_name_is_reported_for_a_cname(kube: Namespace) -> None:
+    create_object(kube, "services", "front")
+    set_addresses(kube, "services", "front", A)
+    url, policy = f"k8s://{kube.name}/services/front", Policy(record="CNAME")
+    async with leading(url, kube.kubeconfig([READ_ALL]), policy) as leader:
+        await leader.until(lambda: re.match("warning: .* a CNAME needs a host name", leader.alert))
+        set_addresses(kube, "services", "front", A, CLOUD_NAME)
+        await leader.until(lambda: re.match("info: .* a CNAME needs a host name", leader.alert))

@@ -9,6 +9,7 @@ import trio
 
 from dnslb.config.kubernetes_source import read_place
 from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 from tests.deploy.manifests import CHART, documents, helm, rendered, workload
 from tests.system.kube_namespace import Namespace
 from tests.system.kube_objects import RBAC, Nodes, create_object, set_addresses
@@ -33,7 +34,7 @@ def test_rules_of_the_chart_allow_reading_only_the_listed_objects(kube: Namespac
     kubeconfig = kube.server.write_kubeconfig(kube.directory / "pod", kube.token(), kube.name)
 
     def read(url: str) -> SourceWatch:
-        watch = SourceWatch(read_place(url), kubeconfig)
+        watch = SourceWatch(read_place(url), KubeconfigChoice(kubeconfig))
         trio.run(watch.read_once)
         return watch
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -12,10 +13,12 @@ import pytest
 from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.errors import ConfigError, KubernetesRefusal
+from dnslb.net.kubernetes import credential_plugin
 from dnslb.net.kubernetes.credentials_advice import captured_root_log
 from dnslb.net.kubernetes.session import connector
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, serving
+from tests.patience import looks
 
 SECRET = "c2VjcmV0-very-secret"
 API = "client.authentication.k8s.io/v1"
@@ -96,6 +99,22 @@ async def test_kubeconfig_with_credentials_loads(tmp_path: Path, user: dict[str,
     async with serving(tmp_path) as world:
         client = world.client(world.place.kubeconfig("good", user))
         assert await client.load_config() == world.place.url
+
+
+async def test_hung_plugin_is_killed_with_its_children_and_blamed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(credential_plugin, "PLUGIN_S_MAX", 0.5)
+    # The child holds the write end of this pipe, so the pipe reaches its end when the child does.
+    os.mkfifo(pipe := tmp_path / "pipe")
+    with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as reader:  # noqa: ASYNC230
+        user = plug_in("/bin/sh", "-c", f"sleep 60 >{pipe} & wait", SECRET)
+        async with serving(tmp_path) as world:
+            client = KubernetesClient(NAMESPACE, connector(world.place.kubeconfig("hung", user)))
+            with pytest.raises(ConfigError, match="/bin/sh failed: it did not finish within") as e:
+                await client.load_config()
+        assert SECRET not in str(e.value)
+        assert any(reader.read(1) == b"" for _ in looks())
 
 
 async def test_plain_http_server_needs_no_credentials(tmp_path: Path) -> None:

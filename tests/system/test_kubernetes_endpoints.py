@@ -127,9 +127,9 @@ def test_check_and_plan_read_the_source(stage: NodeStage) -> None:
     stage.nodes.add(3, [("InternalIP", "127.0.0.1")])
     checked = run("check", "--config", str(stage.config))
     assert checked.returncode == 0
-    assert "(2 endpoints)" in checked.stdout
-    assert f"node {stage.nodes.name(3)} is skipped" in checked.stderr
-    assert "skipped" not in run("check", "--offline", "--config", str(stage.config)).stderr
+    assert "(2 endpoints; context " in checked.stdout
+    assert f"node {stage.nodes.name(3)} is skipped" in checked.stdout
+    assert "skipped" not in run("check", "--offline", "--config", str(stage.config)).stdout
     planned = run("plan", "--config", str(stage.config))
     assert planned.returncode == 2, planned.stderr
     assert [line for line in planned.stdout.splitlines() if "+ " in line] == ["  + 192.0.2.1"]

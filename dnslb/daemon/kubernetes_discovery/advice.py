@@ -1,24 +1,30 @@
-"""The problems of a Kubernetes discovery source, each with the operator's next step."""
+"""The problems of a Kubernetes discovery source, each with the operator's next step.
+
+Where a function takes ``place``, that is the configured URL, and ``source`` has the kubeconfig and
+the context that are in use.
+"""
 
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from dnslb.config.kubernetes_source import KubernetesSource
-from dnslb.daemon.kubernetes_discovery.objects import Listing
+from dnslb.daemon.kubernetes_discovery.objects import CheckedNode, Listing, is_private
 from dnslb.daemon.kubernetes_discovery.requests import RESOURCES, describe_objects
-from dnslb.decide.explanations import plural
+from dnslb.decide.explanations import join_limited, plural
 from dnslb.errors import (
     KubernetesError,
     KubernetesInvalidResponse,
     KubernetesRefusal,
     KubernetesThrottled,
 )
+from dnslb.model.status import Severity
 
 _NO_SERVICE_ACCOUNT_STEP = (
-    "outside a pod, add kubeconfig=/PATH to the source; in a pod, mount the service account "
-    "token (the Helm chart mounts it if you enable any of its discovery.* values)"
+    "outside a pod, add kubeconfig=/PATH to the source or set KUBECONFIG; in a pod, mount the "
+    "service account token (the Helm chart mounts it if you enable any of its discovery.* values)"
 )
 
 
@@ -27,12 +33,13 @@ class SourceProblem(NamedTuple):
 
     sentence: str
     step: str
+    severity: Severity = "warning"
 
 
-def request_problem(source: KubernetesSource, error: KubernetesError) -> SourceProblem:
+def request_problem(place: str, source: KubernetesSource, error: KubernetesError) -> SourceProblem:
     """Describe a failed list or watch request."""
     text = str(error).removesuffix(".")
-    return SourceProblem(f"{source.place}: {text[:1].lower()}{text[1:]}", _step(source, error))
+    return SourceProblem(f"{place}: {text[:1].lower()}{text[1:]}", _step(source, error))
 
 
 def _step(source: KubernetesSource, error: KubernetesError) -> str:
@@ -78,7 +85,9 @@ def _permission_step(source: KubernetesSource) -> str:
     return step if source.kubeconfig else f"{step}, or {chart} in the Helm chart's values"
 
 
-def listing_problem(source: KubernetesSource, listing: Listing, objects: int) -> SourceProblem:
+def listing_problem(
+    place: str, source: KubernetesSource, listing: Listing, objects: int
+) -> SourceProblem:
     """Describe why a discovery source yields no endpoints, or skips some nodes or addresses.
 
     ``objects`` is the number of Kubernetes objects that the source matched.
@@ -93,13 +102,52 @@ def listing_problem(source: KubernetesSource, listing: Listing, objects: int) ->
     else:
         text = f"{describe_objects(source)} does not exist"
     step = f"run `{_kubectl_get(source)}` to check what Kubernetes reports"
-    if listing.skipped and not (source.name or source.publishes_internal):
+    if listing.skipped and not (source.name or source.publish or source.checks_external):
         step = (
             "change the source's selector to exclude nodes that have no external address. To "
             "publish the internal addresses of all nodes instead, add publish=internal to the "
             "source"
         )
-    return SourceProblem(f"{source.place}: {text}", step)
+    elif listing.skipped and source.name and not listing.rows:
+        step += ", and list the load balancer's own address in endpoints if the status lacks it"
+    return SourceProblem(f"{place}: {text}", step, "info" if listing.rows else "warning")
+
+
+def status_warnings(
+    source: KubernetesSource, listing: Listing, cnames: Sequence[str]
+) -> Iterator[SourceProblem]:
+    """Yield the doubts about the entries of a status. ``cnames`` use the source for a CNAME."""
+    addresses = [row.target.host for row in listing.rows if source.name and not row.name]
+    private = list(filter(is_private, addresses))
+    if 0 < len(private) < len(addresses):
+        yield SourceProblem(
+            f"{source.place}: the status has both public and private addresses, so DNS may list "
+            f"{join_limited(private, 3)}, which clients on the internet cannot reach",
+            "add publish=external or publish=internal to the source",
+        )
+    if cnames and (unnamed := [row.target.host for row in listing.rows if not row.target.name]):
+        yield SourceProblem(
+            f"{source.place}: {join_limited(unnamed, 3)} cannot be used for "
+            f"{join_limited(cnames, 3)}, because a CNAME needs a host name",
+            'to publish addresses, remove record = "CNAME"',
+            "warning" if len(unnamed) == len(listing.rows) else "info",
+        )
+
+
+def shared_address_warning(
+    place: str, nodes_by_place: Mapping[str, Mapping[str, CheckedNode]]
+) -> Iterator[SourceProblem]:
+    """Yield a warning if another source checks one of this source's addresses for another node."""
+    own = nodes_by_place[place]
+    for other, nodes in nodes_by_place.items():
+        if shared := sorted(host for host in own.keys() & nodes.keys() if own[host] != nodes[host]):
+            yield SourceProblem(
+                f"{place}: node {own[shared[0]].name} is checked at {shared[0]}, but so is another "
+                f"node, {nodes[shared[0]].name} of {other}, so a failure of one of them is missed",
+                "add check-address=external to the source whose internal network the agents are "
+                "not in",
+            )
+            return
 
 
 def resolution_step(source: KubernetesSource) -> str:
@@ -120,4 +168,6 @@ def _kubectl_get(source: KubernetesSource) -> str:
         words += ["-l", source.selector]
     if source.kubeconfig:
         words += ["--kubeconfig", source.kubeconfig]
+    if source.context:
+        words += ["--context", source.context]
     return shlex.join([*words, "-o", "wide"])

@@ -43,6 +43,7 @@ from dnslb.errors import (
 )
 from dnslb.net.clock import boot_s
 from dnslb.net.http.proxy import proxy_for
+from dnslb.net.kubernetes.credential_plugin import BOUNDED_SUBPROCESS
 from dnslb.net.kubernetes.credentials_advice import (
     captured_root_log,
     credentials_advice,
@@ -114,11 +115,14 @@ def _static_client(config: StaticConfig) -> _Client:
     return _Client(config.server, pool, "cert_file" in config.tls_files, config.authorization)
 
 
-def _package_client(kubeconfig: Path) -> _Client:
+def _package_client(kubeconfig: Path, context: str) -> _Client:
     """Load a kubeconfig with the `kubernetes` package."""
     from kubernetes.client import Configuration  # noqa: PLC0415 - lazy
     from kubernetes.client.rest import RESTClientObject  # noqa: PLC0415 - lazy
-    from kubernetes.config import ConfigException, load_kube_config  # noqa: PLC0415 - lazy
+    from kubernetes.config import ConfigException, exec_provider, kube_config  # noqa: PLC0415
+
+    for module in (exec_provider, kube_config):
+        vars(module)["subprocess"] = BOUNDED_SUBPROCESS
 
     @contextmanager
     def config_errors() -> Iterator[None]:
@@ -139,9 +143,9 @@ def _package_client(kubeconfig: Path) -> _Client:
     configuration.socket_options = _SOCKET_OPTIONS
     # Ignore the kubernetes package's proxy detection; dnslb's own `proxy_for` is applied below.
     configuration.proxy, configuration.no_proxy = None, ""
-    load: Callable[..., None] = load_kube_config  # The package is only partly typed.
+    load: Callable[..., None] = kube_config.load_kube_config  # The package is only partly typed.
     with config_errors():
-        load(config_file=str(kubeconfig), client_configuration=configuration, persist_config=False)
+        load(str(kubeconfig), context or None, configuration, persist_config=False)
     server = str(configuration.host)
     # A URL without a scheme means http, as in urllib3.
     url = server if "://" in server else f"http://{server}"
@@ -156,6 +160,7 @@ class ApiServerConnection:
     ``kubeconfig`` is None inside a pod, where the environment gives the server's address and the
     ``service_account`` directory holds the token and CA certificate. Raises `ConfigError` if the
     configuration is unusable; ``outside_pod`` is that error's advice if no service account exists.
+    ``context`` defaults to the kubeconfig's current one.
     """
 
     def __init__(
@@ -163,8 +168,10 @@ class ApiServerConnection:
         kubeconfig: Path | None,
         service_account: Path = SERVICE_ACCOUNT,
         outside_pod: str = "Outside a pod, set --k8s-kubeconfig.",
+        context: str = "",
     ) -> None:
         self._kubeconfig = kubeconfig
+        self._context = context
         self._credentials_label = (
             f"The kubeconfig {kubeconfig}" if kubeconfig else _POD_CREDENTIALS_LABEL
         )
@@ -175,10 +182,10 @@ class ApiServerConnection:
             with captured_root_log() as words:
                 if kubeconfig is None:
                     self._client = _static_client(read_service_account(service_account))
-                elif (static := read_kubeconfig(kubeconfig)) is not None:
+                elif (static := read_kubeconfig(kubeconfig, context)) is not None:
                     self._client = _static_client(static)
                 else:
-                    self._client = _package_client(kubeconfig)
+                    self._client = _package_client(kubeconfig, context)
             self._pool = _install_connection_classes(self._client.pool)
             headers = self._headers()
         except Exception as e:
@@ -193,7 +200,7 @@ class ApiServerConnection:
             # only used with a proxy that adds its own credentials.
             raise ConfigError(
                 f"{self._credentials_label} provided no credentials. "
-                f"{credentials_advice(kubeconfig, words)}"
+                f"{credentials_advice(kubeconfig, context, words)}"
             )
         self._warn_plugin_failure(words)
 
@@ -291,14 +298,14 @@ class ApiServerConnection:
             log.warning(
                 "%s did not provide fresh credentials, so dnslb is trying the existing ones. %s",
                 self._credentials_label,
-                credentials_advice(self._kubeconfig, words),
+                credentials_advice(self._kubeconfig, self._context, words),
             )
 
     def _config_error_message(self, error: Exception) -> str:
         if self._kubeconfig and is_about_plugin(said := str(error)):
             return (
                 f"{self._credentials_label} provided no credentials. "
-                f"{credentials_advice(self._kubeconfig, [said])}"
+                f"{credentials_advice(self._kubeconfig, self._context, [said])}"
             )
         if isinstance(error, UnreadableFile) and error.path == self._kubeconfig:
             return f"{self._credentials_label} cannot be read: {error.why}."

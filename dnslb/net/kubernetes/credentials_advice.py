@@ -13,9 +13,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
+from dnslb.net.kubernetes.kubeconfig_choice import as_mapping, user_entry
 from dnslb.net.kubernetes.request_response_types import one_line
 
 _EXIT_STATUS = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
+_TIMED_OUT = re.compile(r"exec: process timed out after ([\d.]+ s)")
 _NOT_STARTED = re.compile(r"\[Errno \d+\] ([A-Za-z ]+)")
 _RUN_MANUALLY_ADVICE = "Run it manually, with the same user, arguments and environment as dnslb"
 
@@ -57,6 +59,8 @@ def describe_plugin_failure(words: list[str]) -> str:
     text = words[-1]
     if ended := _EXIT_STATUS.match(text):
         return f"it exited with {ended[1]}"
+    if timed_out := _TIMED_OUT.match(text):
+        return f"it did not finish within {timed_out[1]} and was killed"
     if not_started := _NOT_STARTED.match(text):
         return f"it could not be started ({not_started[1].strip()})"
     return "its output is invalid"
@@ -67,9 +71,9 @@ def is_about_plugin(text: str) -> bool:
     return text.startswith(("exec:", "cmd-path:"))
 
 
-def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
+def credentials_advice(kubeconfig: Path, context: str, words: list[str]) -> str:
     """Return a sentence that explains why the kubeconfig gave no credentials, and what to do."""
-    user = _user(kubeconfig)
+    user = user_entry(kubeconfig, context)
     why = describe_plugin_failure(words)
     if command := _command(user):
         became = f": {why}" if why else ""
@@ -80,48 +84,24 @@ def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
     if "exec" in user:
         return "It configures a credential plugin (`exec`) without a `command`."
     if "auth-provider" in user:
-        name = one_line(str(_mapping(user["auth-provider"]).get("name", ""))).rstrip(".")
+        name = one_line(str(as_mapping(user["auth-provider"]).get("name", ""))).rstrip(".")
         return (
             f"Its auth-provider {name} failed; test it with `kubectl --kubeconfig {kubeconfig} "
             "get lease`, or replace it with an exec plugin."
         )
     return (
-        "In the kubeconfig, give the current context's user one of these: a token, a client "
+        "In the kubeconfig, give the context's user one of these: a token, a client "
         "certificate (for https), a username and password, or a credential plugin."
     )
 
 
 def _command(user: Mapping[str, object]) -> str:
     """Return the user's exec or auth-provider command without its arguments, or "" if none."""
-    provider = _mapping(user.get("auth-provider"))
+    provider = as_mapping(user.get("auth-provider"))
     for text in (
-        _mapping(user.get("exec")).get("command"),
-        _mapping(provider.get("config")).get("cmd-path"),
+        as_mapping(user.get("exec")).get("command"),
+        as_mapping(provider.get("config")).get("cmd-path"),
     ):
         if isinstance(text, str) and text.split():
             return one_line(text.split()[0]).rstrip(".")
     return ""
-
-
-def _user(kubeconfig: Path) -> Mapping[str, object]:
-    """Return the user entry of the kubeconfig's current context, or {} if it cannot be found."""
-    import yaml  # noqa: PLC0415 - lazy: seldom needed
-
-    try:
-        whole = _mapping(yaml.safe_load(kubeconfig.read_text(encoding="utf-8")))
-    except (OSError, ValueError, RecursionError, yaml.YAMLError):
-        # Loading the client configuration reports this error, so it can be ignored here.
-        return {}
-    context = _named(whole.get("contexts"), whole.get("current-context"), "context")
-    return _named(whole.get("users"), context.get("user"), "user")
-
-
-def _named(items: object, name: object, key: str) -> Mapping[str, object]:
-    for item in items if isinstance(items, list) else ():
-        if _mapping(item).get("name") == name:
-            return _mapping(item[key]) if key in item else {}
-    return {}
-
-
-def _mapping(value: object) -> Mapping[str, object]:
-    return value if isinstance(value, Mapping) else {}

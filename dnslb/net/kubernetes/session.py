@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 CALLS_MAX = 8
 """The limit on threads making API calls, including those whose caller was cancelled."""
 WATCHES_MAX = 4
-_HEALTHY_WATCH_S_MIN = 5.0
+HEALTHY_WATCH_S_MIN = 5.0
 """A watch that ends within this many seconds counts as failed, not as timed out normally."""
 
 
@@ -124,7 +124,7 @@ class WatchStream:
     @property
     def is_long_lived(self) -> bool:
         """Whether the stream has been open long enough for its end to count as a normal timeout."""
-        return mono_s() - self._since >= _HEALTHY_WATCH_S_MIN
+        return mono_s() - self._since >= HEALTHY_WATCH_S_MIN
 
     async def next_line(self) -> bytes | None:
         """Return the next event as JSON, or None at the end of the stream."""

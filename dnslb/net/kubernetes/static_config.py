@@ -95,14 +95,15 @@ class _User(_Entry):
     client_key_data: str = ""
 
 
-def read_kubeconfig(path: Path) -> StaticConfig | None:
-    """Return the current context of a kubeconfig, or None if the `kubernetes` package must load it.
+def read_kubeconfig(path: Path, name: str = "") -> StaticConfig | None:
+    """Return a context of a kubeconfig, or None if the `kubernetes` package must load it.
 
-    Raises `ConfigError` if the file or its token file cannot be read.
+    ``name`` defaults to the current context. Raises `ConfigError` if the file or its token file
+    cannot be read.
     """
     try:
         whole = yaml.safe_load(_read_text(path))
-        context = _named(whole, "context", whole["current-context"])
+        context = _named(whole, "context", name or whole["current-context"])
         cluster = msgspec.convert(_named(whole, "cluster", context["cluster"]), _Cluster)
         user = msgspec.convert(_named(whole, "user", context["user"]), _User)
         return _build_config(path.absolute().parent, cluster, user)

@@ -1,0 +1,52 @@
+"""Limits the time of credential plugins, which the `kubernetes` package would wait for forever."""
+
+from __future__ import annotations
+
+import atexit
+import os
+import signal
+import subprocess
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import Any
+
+PLUGIN_S_MAX = 15.0
+_KILLED_S_MAX = 2.0
+_running: set[int] = set()
+"""The process groups of the plugins that are running."""
+
+
+class _Plugin(subprocess.Popen[Any]):
+    """A plugin process, which is killed together with its children after `PLUGIN_S_MAX`."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options | {"start_new_session": True})
+
+    def communicate(self, input: Any = None, timeout: float | None = None) -> tuple[Any, Any]:  # noqa: A002
+        _running.add(self.pid)
+        try:
+            return super().communicate(input, PLUGIN_S_MAX)
+        except subprocess.TimeoutExpired:
+            _kill(self.pid)
+            with suppress(subprocess.TimeoutExpired):
+                super().communicate(timeout=_KILLED_S_MAX)
+            # Drop the original error, which quotes the plugin's arguments.
+            raise TimeoutError(f"exec: process timed out after {PLUGIN_S_MAX:g} s") from None
+        finally:
+            _running.discard(self.pid)
+
+
+BOUNDED_SUBPROCESS = SimpleNamespace(**vars(subprocess) | {"Popen": _Plugin})
+"""A replacement for the `subprocess` module, for the package's modules that run plugins."""
+
+
+def _kill(group: int) -> None:
+    # A plugin that has just exited, or that runs as another user, cannot be killed.
+    with suppress(ProcessLookupError, PermissionError):
+        os.killpg(group, signal.SIGKILL)
+
+
+@atexit.register
+def _kill_all() -> None:
+    for group in _running.copy():
+        _kill(group)
