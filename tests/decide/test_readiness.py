@@ -108,6 +108,27 @@ def test_alert_resolves_with_the_next_reading() -> None:
     assert world.alerts() == []
 
 
+def test_alert_resolves_as_soon_as_the_name_has_failed_over() -> None:
+    world = started({NAMES[3]: INCLUDED})
+    world.blockers = {}
+    world.vote_all({pair(3)[0]: "down"})
+    world.wait(3)
+    assert len(world.dns(NAMES[3])) == 1
+    assert world.alerts() == []
+
+
+def test_wrong_result_of_the_readiness_check_costs_only_one_more_read() -> None:
+    world = started({NAMES[3]: INCLUDED})
+    world.refuses = False
+    for address in pair(3):
+        world.vote_all({address: "down"})
+        world.wait(5)
+        world.vote_all("up")
+        world.wait(5)
+    assert world.attempts > 1
+    assert world.readings == 2
+
+
 def test_alert_resolves_when_the_name_leaves_the_configuration() -> None:
     world = started({NAMES[0]: INCLUDED})
     rest = replace(world.settings, loadbalancers=world.settings.loadbalancers[1:])

@@ -255,6 +255,10 @@ class RefusalQuarantine:
             for one, refused in self._refused.items():
                 self._refused[one] = refused._replace(not_before_mono=next_mono)
 
+    def is_blocked(self, changes: Iterable[Change]) -> bool:
+        """Return whether the readiness check expects one of these real changes to fail."""
+        return bool(self._blockers_of(change for change in changes if not change.renews))
+
     def record_success(self, changes: Collection[Change]) -> None:
         """Record a successful write.
 

@@ -321,6 +321,8 @@ class ZoneState:
         if any(change.renews for change in plan.changes):
             self.needs_test_write = False
         self.success_wall = now.wall
+        # If the write contradicts the readiness check, repeat the check now to end its alert.
+        self.touched |= self.quarantine.is_blocked(plan.changes)
         self.quarantine.record_success(plan.changes)
         if not self.outstanding:
             self.write_trouble = None
