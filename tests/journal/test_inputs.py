@@ -101,6 +101,7 @@ EVENTS = (
                 {},
                 wildcards={NAME: Wildcard("*.a", ("MX",))},
                 proxied=frozenset({NAME}),
+                is_proxy_paused=True,
                 attributes={KEY: (("192.0.2.1", "{}"),)},
                 calls=3,
             ),
@@ -175,7 +176,7 @@ def test_examples_cover_every_event_type() -> None:
             ZoneReading,
             (
                 "zone names rrsets cnames basis hidden shows_marker marker serial_fell blockers "
-                "wildcards proxied attributes calls needs_test_write"
+                "wildcards proxied is_proxy_paused attributes calls needs_test_write"
             ),
         ),
         (RRset, "key ttl values basis"),
