@@ -146,6 +146,18 @@ async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_re
         assert await targets.find(monitor) == HostAddresses((V4,))
 
 
+async def test_monitor_list_may_change_while_a_lookup_is_in_flight(
+    autojump_clock, nursery: trio.Nursery
+):
+    resolver = FailingResolver(failure_takes_s=4)
+    resolver.failing = {"a.example."}
+    targets, monitor = TargetResolver(nursery, resolver), monitor_of("a.example.")
+    await targets.find(monitor)
+    assert targets.retain({(monitor.host, monitor.port)}) == set()
+    await trio.sleep(4)
+    assert "SERVFAIL" in (await targets.find(monitor)).message
+
+
 class FailingResolver(SystemResolver):
     """Resolves every name, except that lookups of the names in ``failing`` fail."""
 

@@ -111,7 +111,11 @@ class TargetResolver:
             if (kept := {target: place for target, place in targets.items() if place in places})
         }
         oldest = mono_s() - TTL_S_MAX
-        self._hosts = {n: h for n, h in self._hosts.items() if h.refreshed or h.expires_at > oldest}
+        self._hosts = {
+            name: host
+            for name, host in self._hosts.items()
+            if host.refreshed is not None or host.expires_at > oldest
+        }
         return {(a, port) for (_, port), one in self._checked.items() for a in one.addresses}
 
     async def find(
