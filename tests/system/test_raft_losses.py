@@ -38,9 +38,6 @@ class Steersman:
     number: int = 0
     acknowledged: int = 0
     wanted: set[str | None] = field(default_factory=lambda: {None})
-    is_clear_in_doubt: bool = False
-    """Whether a clear reached a member and failed. The leader may still apply it after a later
-    drain, for example if the member that forwarded it was killed."""
 
     def steer_once(self) -> None:
         self.number += 1
@@ -50,9 +47,7 @@ class Steersman:
         seat = self.luck.choice(sorted(self.cluster.seats))
         try:
             steer(self.cluster, seat, self.address, **kind)
-        except Failed as error:
-            was_sent = not isinstance(error.__cause__, ConnectionRefusedError | FileNotFoundError)
-            self.is_clear_in_doubt |= was_sent and reason is None
+        except Failed:
             return
         self.acknowledged += 1
         self.wanted = {reason}
@@ -161,9 +156,6 @@ def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> 
                 ride.result()
         found = wait_alike(cluster)
         for one in steersmen:
-            if one.is_clear_in_doubt:
-                one.wanted.add(None)
             assert found[one.address] in one.wanted, f"{one}: {found}"
-            one.is_clear_in_doubt = False
     print(f"{rounds} rounds, {sum(one.acknowledged for one in steersmen)} acknowledged")
     assert all(one.acknowledged > rounds for one in steersmen)
