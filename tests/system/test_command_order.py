@@ -1,0 +1,179 @@
+"""Commands to real members take effect in order, whatever befalls the members (`safety.md` 5.9)."""
+
+from __future__ import annotations
+
+import random
+import signal
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from dnslbctl.client import Client, Failed, Refused
+from dnslbctl.issued_command import IssuedCommand
+from tests.patience import PATIENCE_S
+from tests.system.command_history import Call, Outcome, violations
+from tests.system.raft_stage import Cluster
+
+MakeCluster = Callable[..., Cluster]
+WWW, SPARE = "www.example.org", "spare.example.org"
+ADDRESSES = [f"192.0.2.{i}" for i in range(1, 4)]
+SUBJECTS = [*ADDRESSES, WWW]
+BARRIER = "192.0.2.9"
+TABLES = f"""[lb]
+"{WWW}" = {[f"none://{one}:80" for one in (*ADDRESSES, "192.0.2.8")]}
+"{SPARE}" = ["none://{BARRIER}:80"]
+"""
+FAULTS = ("stall follower", "transfer", "kill leader", "stall leader", "kill follower", "none")
+
+
+@pytest.fixture
+def cluster(make_cluster: MakeCluster) -> Cluster:
+    made = make_cluster(tables=TABLES, profile="lan")
+    made.form()
+    settle(made, "formed")
+    return made
+
+
+def send(client: Client, luck: random.Random, subject: str, reason: str) -> Call:
+    """Send a random command, and record how it ended."""
+    kinds = ("pause", "resume") if subject == WWW else ("drain", "force-up", "clear", "clear")
+    kind = luck.choice(kinds)
+    request = {"kind": kind, "subjects": [subject], "reason": reason, "insist": True}
+    outcome: Outcome = "acknowledged"
+    began, note = time.monotonic(), f"{kind} at {Path(client.path).stem}"
+    try:
+        if luck.random() < 0.5:
+            IssuedCommand().post(client, request, 0.0)
+        else:
+            client.post("/commands", request)  # as older clients and scripts do
+    except Failed as error:
+        outcome, note = "unknown", f"{note}: {error}"
+        if isinstance(error, Refused) and "may or may not" not in note:
+            outcome = "superseded" if "superseded" in note else "refused"
+    value = None if kind in ("clear", "resume") else reason
+    return Call(subject, value, began, time.monotonic(), outcome, note)
+
+
+def operate(cluster: Cluster, subject: str, victim: str, seed: str) -> list[Call]:
+    """Send commands with little patience, and then one to a healthy member until it responds."""
+    luck, names = random.Random(seed), sorted(cluster.seats)
+    clients = [
+        cluster.client(luck.choice([victim, *names]), luck.choice((0.005, 0.02, 0.06, 0.15)))
+        for _ in range(luck.randint(1, 2))
+    ]
+    clients.append(cluster.client(luck.choice([n for n in names if n != victim]), PATIENCE_S))
+    return [send(client, luck, subject, f"{seed} #{i}") for i, client in enumerate(clients)]
+
+
+def transfer(cluster: Cluster, name: str) -> bool:
+    with suppress(Failed):
+        cluster.client(name).post("/raft", {"command": "leadership_transfer"})
+        return True
+    return False
+
+
+@contextmanager
+def fault(cluster: Cluster, what: str, victim: str, luck: random.Random) -> Iterator[None]:
+    """Inject a fault, and repair it when the clients are done."""
+    time.sleep(luck.uniform(0, 0.03))
+    if what == "transfer":
+        transfer(cluster, victim)
+    elif what.startswith("kill"):
+        cluster.stop(victim, signal.SIGKILL)
+        cluster.start(victim)
+    elif what.startswith("stall"):
+        cluster.send_signal(victim, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        if what.startswith("stall"):
+            cluster.send_signal(victim, signal.SIGCONT)
+    cluster.wait_ready(victim)
+
+
+def settle(cluster: Cluster, mark: str) -> dict[str, str]:
+    """Let delayed commands arrive, and return each subject's reason."""
+
+    def passes(name: str, **request: object) -> bool:
+        with suppress(Failed):
+            cluster.client(name).post("/commands", request, PATIENCE_S)
+            return True
+        return False
+
+    # A clear checks its endpoint first, so it does not overtake earlier commands.
+    with ThreadPoolExecutor(len(cluster.seats)) as pool:
+        clears = (partial(passes, name, kind="clear", subjects=[BARRIER]) for name in cluster.seats)
+        [*pool.map(cluster.wait, clears)]
+    cluster.wait(lambda: passes("m1", kind="pause", subjects=[SPARE], reason=mark))
+    found: dict[str, str] = {}
+
+    def is_current() -> bool:
+        found.clear()
+        for one in cluster.json(cluster.leader(), "overrides"):
+            found[one["subject"].removeprefix("none://").partition(":")[0]] = one["reason"]
+        return found.get(SPARE) == mark
+
+    cluster.wait(is_current)
+    return found
+
+
+@pytest.mark.parametrize("rounds", [len(FAULTS), pytest.param(300, marks=pytest.mark.long)])
+def test_some_order_of_the_commands_explains_the_final_state(cluster: Cluster, rounds: int) -> None:
+    luck, outcomes = random.Random(rounds), Counter[str]()
+    state: dict[str, str] = {}
+    for number in range(rounds):
+        what, leader = FAULTS[number % len(FAULTS)], cluster.leader()
+        followers = sorted(cluster.seats.keys() - {leader})
+        victim = luck.choice(followers) if what.endswith("follower") else leader
+        # Some subjects have two clients, whose commands overlap.
+        subjects = [*SUBJECTS, *luck.sample(SUBJECTS, 2)]
+        calls = [Call(one, state.get(one), 0.0, 0.0, "acknowledged") for one in SUBJECTS]
+        with ThreadPoolExecutor(len(subjects)) as pool:
+            clients = [
+                pool.submit(operate, cluster, subject, victim, f"round {number} client {i}")
+                for i, subject in enumerate(subjects)
+            ]
+            with fault(cluster, what, victim, luck):
+                calls += [call for client in clients for call in client.result()]
+        state = settle(cluster, f"after round {number}")
+        for subject in SUBJECTS:
+            own = sorted((one for one in calls if one.subject == subject), key=lambda c: c.began)
+            found = [*violations(own, state.get(subject))]
+            assert not found, "\n".join(map(str, (f"round {number}, {what}", *found, *own)))
+        outcomes.update(call.outcome for call in calls[len(SUBJECTS) :])
+    print(f"{rounds} rounds: {dict(outcomes)}")
+    assert outcomes["acknowledged"] >= rounds * len(SUBJECTS)
+    assert outcomes["unknown"], "no client gave up"
+
+
+@pytest.mark.parametrize("drains", [5, pytest.param(200, marks=pytest.mark.long)])
+def test_no_command_fails_during_planned_transfers(cluster: Cluster, drains: int) -> None:
+    """Each clear also goes to another member than its drain, which may not have applied it yet."""
+    luck, over, transfers = random.Random(drains), threading.Event(), list[bool]()
+
+    def keep_transferring() -> None:
+        while not over.wait(0.1 if transfers else 0.0):
+            transfers.append(transfer(cluster, "m1"))
+
+    with ThreadPoolExecutor(1) as pool:
+        moving = pool.submit(keep_transferring)
+        try:
+            for _ in range(drains):
+                for kind, name in zip(
+                    ("drain", "clear"), luck.sample([*cluster.seats], 2), strict=True
+                ):
+                    request = {"kind": kind, "subjects": ADDRESSES[:1], "reason": "deploy"}
+                    IssuedCommand().post(cluster.client(name), request, PATIENCE_S)
+        finally:
+            over.set()
+        moving.result()
+    print(f"{drains} drains and clears during {sum(transfers)} transfers")
+    assert any(transfers)
+    assert ADDRESSES[0] not in settle(cluster, "done")
