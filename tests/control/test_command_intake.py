@@ -1,0 +1,97 @@
+"""A command is stamped on arrival, and dropped if its client has gone."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.model.command_stamp import Stamp
+from dnslb.model.operator_commands import Command, CommandReply
+from tests.control.test_server import get, serving
+from tests.patience import PATIENCE_S
+
+NOW = Stamp(7, "3-r2.ab", 100_000_000)
+
+
+def post(query: str = "") -> bytes:
+    body = b'{"kind": "resume"}'
+    head = f"POST /v1/commands{query} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n"
+    return head.encode() + body
+
+
+@pytest.mark.parametrize(
+    ("query", "latest"),
+    [
+        ("", NOW),
+        ("?age_ms=60000", NOW._replace(issued_us=40_000_000)),
+        ("?stamp=5_3-r2.ab_-9", Stamp(5, NOW.lease, -9)),
+        ("?stamp=5_3-r2.ab_999000000", NOW._replace(revision=5)),
+        ("?stamp=5_2-cd_999000000&age_ms=60000", Stamp(5, "2-cd", 999_000_000)),
+    ],
+)
+async def test_command_gets_the_earliest_stamp(tmp_path: Path, query: str, latest: Stamp) -> None:
+    async with serving(tmp_path / "s") as house:
+        house.shown.stamps = NOW
+        assert b" 200 " in await house.ask(post(query))
+        given = json.loads((await house.ask(get("/v1/stamp"))).partition(b"\r\n\r\n")[2])
+    assert Stamp.from_text(given["stamp"]) == NOW
+    ((command, _),) = house.shown.commands
+    assert command.id
+    assert command.stamp is not None
+    assert command.stamp[:2] == latest[:2]
+    assert 0 <= latest.issued_us - command.stamp.issued_us < 30_000_000
+
+
+@pytest.mark.parametrize("query", ["id=a%0Ab", "stamp=7", "stamp=", "age_ms=-1", "age_ms=nan"])
+async def test_invalid_order_parameter_is_rejected_by_name(tmp_path: Path, query: str) -> None:
+    async with serving(tmp_path / "s") as house:
+        response = await house.ask(post(f"?{query}"))
+    assert b" 400 " in response
+    assert f'"error":"{query.partition("=")[0]}: '.encode() in response
+    assert not house.shown.commands
+
+
+@pytest.mark.parametrize("during", ["stamp", "perform"])
+async def test_command_is_dropped_when_its_client_goes(tmp_path: Path, during: str) -> None:
+    entered, dropped = trio.Event(), trio.Event()
+
+    async def hang(*_: object) -> None:
+        entered.set()
+        try:
+            await trio.sleep_forever()
+        finally:
+            dropped.set()
+
+    async with serving(tmp_path / "s") as house:
+        setattr(house.shown, during, hang)
+        with trio.fail_after(PATIENCE_S):
+            async with await trio.open_unix_socket(house.path) as stream:
+                await stream.send_all(post())
+                await entered.wait()
+            await dropped.wait()
+    assert not house.shown.commands
+
+
+async def test_request_that_waited_unread_is_not_run(tmp_path: Path) -> None:
+    async with serving(tmp_path / "s") as house:
+        async with await trio.open_unix_socket(house.path) as stream:
+            await stream.send_all(post())
+            stream.socket.close()
+        assert b" 200 " in await house.ask(post("?id=second"))
+    assert [command.id for command, _ in house.shown.commands] == ["second"]
+
+
+async def test_half_closed_client_gets_its_response(tmp_path: Path) -> None:
+    async def slow(command: Command, timeout_s: float) -> CommandReply:
+        await trio.sleep(0.3)
+        return CommandReply(True, ("done",))
+
+    async with serving(tmp_path / "s") as house:
+        house.shown.perform = slow  # type: ignore[method-assign]
+        async with await trio.open_unix_socket(house.path) as stream:
+            await stream.send_all(post())
+            await stream.send_eof()
+            assert b'"done"' in b"".join([bytes(part) async for part in stream])

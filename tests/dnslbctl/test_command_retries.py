@@ -1,0 +1,58 @@
+"""A repeated request names the same command, so that the daemon applies it only once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dnslb.errors import NoLeader
+from dnslb.model.cluster import ClusterView
+from dnslb.model.command_stamp import Stamp
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslbctl import command_request
+from tests.dnslbctl.members import Member, Tried, running
+from tests.doubles.operations import Shown, ep, lb, picture
+
+A, B = "192.0.2.1", "192.0.2.2"
+STATUS = picture(lb("www.example.org", ep(f"tcp://{A}:80"), ep(f"tcp://{B}:80")))
+
+
+@pytest.fixture
+def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
+    monkeypatch.setattr(command_request, "RETRY_S", 0.01)
+    made = Member(tmp_path / "a", shown=Shown(STATUS, stamps=Stamp(1, "1-a", 0)))
+    with running(made):
+        made.shown.members = ClusterView("leader", 1, ("a", made.address), ())
+        yield made
+
+
+@pytest.mark.parametrize(
+    ("option", "flags", "attempts"),
+    [("--address", ["--wait"], 2), ("--leader", [], 2), ("--address", [], 1)],
+)
+def test_retry_keeps_the_id_and_the_first_leaders_stamp(
+    member: Member, tried: Tried, option: str, flags: list[str], attempts: int
+) -> None:
+    received: list[Command] = []
+
+    async def perform(command: Command, timeout_s: float) -> CommandReply:
+        received.append(command)
+        member.shown.stamps = Stamp(9, "2-b", 0)
+        if len(received) == 1:
+            raise NoLeader("the leader changed")
+        return CommandReply(True, ("done",))
+
+    member.shown.perform = perform  # type: ignore[method-assign]
+    where = member.address if option == "--address" else f"multi:///{member.address}"
+    assert tried.ctl(option, where, "clear", A, *flags)[0] == (0 if attempts == 2 else 4)
+    seen = [(one.id, one.stamp and one.stamp.lease) for one in received]
+    assert seen == [(received[0].id, "1-a")] * attempts
+
+
+def test_wait_for_several_endpoints_repeats_their_ids(member: Member, tried: Tried) -> None:
+    assert tried.ctl("--address", member.address, "clear", A, B, "--wait")[0] == 0
+    first, second, *waits = (command.id for command, _ in member.shown.commands)
+    assert first != second
+    assert waits == [first, second]
