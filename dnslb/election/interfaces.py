@@ -37,7 +37,10 @@ class Successors(Protocol):
         """The number of other members that could become leader, reachable or not."""
 
     async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
-        """Ask the other members to probe the providers; return this round's replies by member."""
+        """Ask the other members to probe the providers; return this round's replies by member.
+
+        Members that are better successors in other respects come first.
+        """
 
     async def hand_over(self, member: str) -> str:
         """Stop writing, pass the lease to ``member``, and return the successor's instance id.

@@ -51,6 +51,7 @@ class HandoverPolicy:
         self._recoveries: deque[float] = deque(maxlen=2 * (SUCCESSES_MAX - SUCCESSES_MIN))
         self._handovers = 0
         self._last_handover_mono = -math.inf
+        self._not_before_mono = -math.inf
         self._tried_mono: dict[str, float] = {}
         """The time of the last handover attempt to each other member."""
 
@@ -70,6 +71,11 @@ class HandoverPolicy:
         """
         self._handovers = max(earlier, self.recent_handovers(mono)) + 1
         self._last_handover_mono = mono
+        self._not_before_mono = mono + _BACKOFF.delay_s(self._handovers, 0.0)
+
+    def end_backoff(self) -> None:
+        """Allow the next handover at once. The wait after that one still doubles."""
+        self._not_before_mono = -math.inf
 
     def record_attempt(self, member: str, mono: float) -> None:
         """Record the start of a leadership handover to ``member``.
@@ -86,8 +92,7 @@ class HandoverPolicy:
         return self._handovers if mono - self._last_handover_mono < _BACKOFF_RESET_S else 0
 
     def is_backing_off(self, mono: float) -> bool:
-        count = self.recent_handovers(mono)
-        return count > 0 and mono < self._last_handover_mono + _BACKOFF.delay_s(count, 0.0)
+        return mono < self._not_before_mono
 
     def successes_needed(self, mono: float) -> int:
         """Return how many consecutive probes a successor must pass at a provider that the leader
@@ -106,17 +111,17 @@ class HandoverPolicy:
     ) -> str | None:
         """Return the member to hand over to, or None if no member qualifies.
 
-        If several qualify, the one that reaches the most providers wins. Tied members take turns,
-        so that one that cannot take over does not block the others. ``is_limited`` maps each
-        provider to whether it has a rate limit; a provider missing from it was removed during the
-        round.
+        If several qualify, the one that reaches the most providers wins. Tied members take turns
+        in the order of ``replies``, so that one that cannot take over does not block the others.
+        ``is_limited`` maps each provider to whether it has a rate limit; a provider missing from it
+        was removed during the round.
         """
         if self.is_backing_off(mono):
             return None
         lost, needed = self.lost_providers(mono) & is_limited.keys(), self.successes_needed(mono)
         gains = {
             member: sum(reply.successes.get(one, 0) >= needed - is_limited[one] for one in lost)
-            for member, reply in sorted(replies.items())
+            for member, reply in replies.items()
             if all(one in lost or reply.successes.get(one) for one in is_limited)
         }
         tried = self._tried_mono

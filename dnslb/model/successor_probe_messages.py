@@ -34,6 +34,8 @@ class ProbeTarget:
 
     A probe counts as this many calls against the provider's rate limit.
     """
+    is_stalled: bool = False
+    """Whether the leader's probes pass, while its real calls get no response."""
 
 
 @dataclass(frozen=True, slots=True)

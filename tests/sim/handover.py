@@ -15,7 +15,13 @@ from dnslb.daemon.handover.context import HandoverContext
 from dnslb.daemon.handover.leader import Handover
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.decide.events_and_actions import WriteEnded, ZoneRead
-from dnslb.errors import CommandRefused, ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.errors import (
+    CommandRefused,
+    OutcomeUnknown,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
 from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import Monitor
@@ -54,6 +60,8 @@ class SimulatedProvider:
             raise ProviderRefusal("access denied")
         if outcome == THROTTLED:
             raise ProviderTemporary("too many requests", 60.0)
+        if outcome == HANGS and kind == "write":
+            raise OutcomeUnknown("no response to an update")
         if outcome != OK:
             raise ProviderTemporary("no route to host")
 
@@ -111,7 +119,7 @@ class Member:
             for member in self.world.members.values():
                 if member is not self and member.name not in self.world.old:
                     nursery.start_soon(ask_one, member)
-        return replies
+        return dict(sorted(replies.items()))
 
     async def hand_over(self, member):
         await trio.sleep(TRANSFER_S if self.changes else 0.01)
@@ -140,7 +148,8 @@ class Member:
         try:
             await self.providers[provider].call(kind)
         except ProviderError as error:
-            kind = "refused" if isinstance(error, ProviderRefusal) else "temporary"
+            kinds = {ProviderRefusal: "refused", OutcomeUnknown: "unknown"}
+            kind = kinds.get(type(error), "temporary")
             return Failure(kind, str(error), getattr(error, "retry_after_s", None))
         return None
 

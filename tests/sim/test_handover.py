@@ -11,7 +11,7 @@ import trio.testing
 from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.successor_probe_messages import ProbeRequest, ProbeTarget
-from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, Member, World
+from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, TIMEOUT_S, Member, World
 
 FAULT_AT = 20.0
 AUTODNS = CallLimits((RateLimit(3, 1.0),))
@@ -148,6 +148,46 @@ def test_provider_that_refuses_only_writes_never_moves_the_leadership(outcome, i
     simulate(world, 600, failures_every_s=30)
     assert not world.handovers
     assert world.probes["m2", ""] == 0
+
+
+def hanging_writes(*members, until=float("inf")):
+    def behaviour(member, provider, kind):
+        hangs = kind == "write" and member in members and trio.current_time() < until
+        return HANGS if hangs else OK
+
+    return behaviour
+
+
+@pytest.mark.parametrize("is_watched", [True, False])
+@pytest.mark.parametrize("members", [("m1",), ("m1", "m2")])
+def test_leader_whose_writes_hang_hands_over_although_its_probes_pass(members, is_watched):
+    world = simulate(World(hanging_writes(*members), is_watched=is_watched), 300)
+    assert successors(world) == ["m2", "m3"][: len(members)]
+    assert world.failovers[0] <= len(members) * (2 * TIMEOUT_S + 20)
+    assert world.notes[0].endswith("the DNS provider: no response to an update")
+    assert list(world.members["m1"].alerts._rows) == [("provider-unreachable", "m1")]
+
+
+def test_one_hanging_write_does_not_move_the_leadership():
+    world = simulate(World(hanging_writes("m1", until=FAULT_AT + 5)), 300)
+    assert world.failovers
+    assert not world.handovers
+
+
+def test_writes_that_hang_for_everyone_give_each_member_one_turn_in_ten_minutes():
+    world = simulate(World(hanging_writes("m1", "m2", "m3")), 600)
+    assert successors(world) == ["m2", "m3"]
+
+
+def test_cut_off_member_that_is_elected_again_hands_over_without_backoff():
+    world = World(cut(DOWN, "m1"))
+
+    async def elect_m1():
+        await trio.sleep(FAULT_AT + 15)
+        world.leader = "m1"
+
+    _, (second, _) = simulate(world, 60, meanwhile=elect_m1).handovers
+    assert second <= FAULT_AT + 30
 
 
 def test_throttled_leader_does_not_hand_over_or_probe():

@@ -25,9 +25,11 @@ from dnslb.net.clock import mono_s
 TICK_S = 1.0
 RECHECK_S = 15.0
 """The interval at which a former leader probes the provider that it could not reach."""
+STALLED_S = 600.0
+"""How long a former leader assumes that its writes would still hang, which no probe can show."""
 INHERIT_S = 30.0
-"""If a member becomes leader within this many seconds of the old leader's probe request, it assumes
-that the leadership was handed over to it.
+"""If a member becomes leader within this many seconds of passing the old leader's probe request, it
+assumes that the leadership was handed over to it.
 """
 
 
@@ -62,17 +64,20 @@ class Follower:
                 recheck_mono = mono_s() + RECHECK_S
             for provider, (target, _) in list(self._unreachable.items()):
                 probe = self._probes.get(provider)
-                if probe is None or probe.reached_mono > self._handed_over_mono:
+                since_mono = self._handed_over_mono + (STALLED_S if target.is_stalled else 0.0)
+                if probe is None or probe.reached_mono > since_mono:
                     del self._unreachable[provider]
                     self._update_alert()
                 elif is_due:
                     probe.start(target)
-        # This member is now the leader, which has its own alerts for unreachable providers, so
-        # clear the follower's alert.
-        self._unreachable = {}
-        self._update_alert()
         asked_mono, self._requested_mono = self._requested_mono, -math.inf
         return self._handovers if mono_s() - asked_mono < INHERIT_S else None
+
+    def clear_alert(self) -> bool:
+        """Clear the follower's alert, since a leader has its own; return whether it was firing."""
+        was_firing, self._unreachable = bool(self._unreachable), {}
+        self._update_alert()
+        return was_firing
 
     async def answer(self, request: ProbeRequest) -> ProbeReply:
         """Probe the DNS providers at the leader's request, and reply with the probes that
@@ -84,12 +89,13 @@ class Follower:
         settings, targets, began_mono = self._context.settings(), request.targets, mono_s()
         if request.digest != settings.digest or not self._context.is_ready():
             return ProbeReply({})
-        self._requested_mono, self._handovers = began_mono, request.handovers
+        stalled = {one for one, (target, _) in self._unreachable.items() if target.is_stalled}
         probes = self._probes.of(
             provider
             for provider, target in targets.items()
             if target.name in settings.by_name
             and settings.provider_of(target.name).name == provider
+            and not (target.is_stalled and provider in stalled)
         )
         working = [provider for provider in probes if targets[provider].failing_s is None]
 
@@ -102,6 +108,7 @@ class Follower:
             probes[provider].start(targets[provider])
             await probes[provider].wait()
             if successes(provider):
+                self._requested_mono, self._handovers = began_mono, request.handovers
                 for other in working:
                     probes[other].start(targets[other])
                 for other in working:
@@ -137,12 +144,14 @@ class Follower:
             return
         why = unreachable({provider: error for provider, (_, error) in self._unreachable.items()})
         servers = (self._unreachable_servers[provider] for provider in self._unreachable)
+        until = f"when {instance} can reach the provider again"
+        if any(target.is_stalled for target, _ in self._unreachable.values()):
+            until = f"after {STALLED_S / 60:g} min, since only the leader can test a write"
         alerts.put(
             "warning",
             PROVIDER_UNREACHABLE,
             instance,
             f"this member has handed over the leadership because {why}",
-            f"check the route, firewall and credentials on {instance}; this alert clears when "
-            f"{instance} can reach the provider again",
+            f"check the route, firewall and credentials on {instance}; this alert clears {until}",
             AlertFacts(server=next(filter(None, servers), "")),
         )

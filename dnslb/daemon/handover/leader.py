@@ -5,7 +5,8 @@ cheap enough to be probed all the time. While a probe fails, the leader probes i
 the other members to do the same. `HandoverPolicy` decides from the results.
 
 Leader and members use the same probe, a read. So a provider that refuses only writes never moves
-the leadership (`safety.md` 1.9).
+the leadership (`safety.md` 1.9). One that passes probes but leaves real calls unanswered counts as
+unreachable (`UnansweredCalls`).
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import trio
 from dnslb.daemon.handover.context import HandoverContext, unreachable
 from dnslb.daemon.handover.follower import TICK_S, Follower
 from dnslb.daemon.handover.provider_probe import ProviderProbe, ProviderProbes
+from dnslb.daemon.handover.unanswered_calls import UnansweredCalls
 from dnslb.decide.events_and_actions import (
     Event,
     MarkerClaimEnded,
@@ -59,6 +61,7 @@ class Handover:
         """The probe target for each provider: a load balancer whose zone was read successfully."""
         self._unresponsive_providers: set[str] = set()
         """Providers that have not responded since a call to them failed."""
+        self._unanswered = UnansweredCalls()
         self._write_s: dict[str, float] = {}
         """The duration of the last successful write to each provider."""
         self._applying: dict[str | None, float] = {}
@@ -76,8 +79,12 @@ class Handover:
             try:
                 while True:
                     earlier = await self.follower.run()
+                    is_cut_off = self.follower.clear_alert()
                     if earlier is not None:
                         self._policy.record_handover(earlier, mono_s())
+                    elif is_cut_off:
+                        # An election or an operator undid our handover; that is not flapping.
+                        self._policy.end_backoff()
                     await self._lead()
             finally:
                 # Cancel the nursery, so that a task that is still answering a probe request cannot
@@ -86,6 +93,7 @@ class Handover:
 
     def observe(self, event: Event) -> None:
         """Update provider reachability from the result of a call that the controller requested."""
+        self._record_response(event)
         match event:
             case ZoneRead(outcome):
                 self._record_result(outcome.zone, outcome.result)
@@ -99,6 +107,27 @@ class Handover:
                 zone, _, Failure() as failure
             ):
                 self._record_result(zone, failure)
+
+    def _record_response(self, event: Event) -> None:
+        """Record whether the provider responded to a read or a write, even if with a refusal."""
+        result: object
+        match event:
+            case ZoneRead(outcome):
+                zone, result, may_hang = outcome.zone, outcome.result, False
+            case WriteEnded(outcome):
+                # Some refusals also have an unknown outcome, but they arrive at once.
+                zone, result = outcome.plan.zone, outcome.result
+                may_hang = outcome.took_s >= HANGS_S
+            case MarkerClaimEnded():
+                zone, result, may_hang = event.zone, event.failure, True
+            case _:
+                return
+        provider = self._context.settings().provider_of(zone).name
+        is_write = not isinstance(event, ZoneRead)
+        if not isinstance(result, Failure) or result.kind == "refused":
+            self._unanswered.end(provider, only_reads=not is_write)
+        elif result.silent_server or (may_hang and result.kind == "unknown"):
+            self._unanswered.record(provider, result, mono_s(), is_write=is_write)
 
     def _record_result(self, name: str, result: ZoneReading | WriteReceipt | Failure) -> str:
         provider = self._context.settings().provider_of(name).name
@@ -150,7 +179,7 @@ class Handover:
             for provider in (settings.provider_of(zone).name,)
             if now - self._applying[plan] >= max(HANGS_S, 2 * self._write_s.get(provider, 0.0))
         }
-        due = set(self._policy.outages)
+        due = {*self._policy.outages, *self._unanswered.stalled(now)}
         for provider, publication in self._context.publications.items():
             probe = self._probes.get(provider)
             is_quiet = probe is not None and now - probe.reached_mono >= POLL_S
@@ -167,8 +196,9 @@ class Handover:
         leadership over to a member that qualifies.
         """
         policy, began_mono = self._policy, mono_s()
+        stalled = self._unanswered.stalled(began_mono)
         targets = {
-            provider: target
+            provider: replace(target, is_stalled=provider in stalled)
             for provider in self._context.publications
             if (target := self._target(provider)) is not None
         }
@@ -201,12 +231,19 @@ class Handover:
     ) -> None:
         policy = self._policy
         outage = policy.outages.get(provider)
-        if probe.reached_mono >= (began_mono if outage is None else outage.since_mono):
+        is_reached = probe.reached_mono >= (began_mono if outage is None else outage.since_mono)
+        has_failed = bool(probe.error) or (probe.is_running and not is_reached)
+        if has_failed:
+            # Calls that time out during a full outage say nothing about the time after it.
+            self._unanswered.end(provider)
+        if provider in self._unanswered.stalled(mono_s()):
+            policy.record_failure(provider, began_mono)
+        elif is_reached:
             policy.record_success(provider, mono_s())
             self._unresponsive_providers.discard(provider)
             if probe.successes(began_mono):
-                self._targets[provider] = target
-        elif provider in self._context.publications and (probe.is_running or probe.error):
+                self._targets[provider] = replace(target, is_stalled=False)
+        elif provider in self._context.publications and has_failed:
             if not policy.outages:
                 # When the first provider becomes unreachable, probe all the others too. One fault
                 # often cuts off several providers, and dnslb would not notice that for a provider
@@ -228,6 +265,9 @@ class Handover:
         lost = self._probes.of(sorted(self._policy.lost_providers(mono_s())))
         errors = {provider: probe.error or "no response" for provider, probe in lost.items()}
         servers = {provider: probe.silent_server for provider, probe in lost.items()}
+        for provider, failure in self._unanswered.stalled(mono_s()).items():
+            if provider in lost:
+                errors[provider], servers[provider] = failure.sentence, failure.silent_server
         instance, why = self._context.instance_id, unreachable(errors)
         self._policy.record_attempt(member, mono_s())
         try:

@@ -102,7 +102,8 @@ class LeaseSuccessors:
         await self._edit(post)
         await trio.sleep(_WAIT_S)
         await self._edit(collect)
-        return {one.identity: one.reply for one in found if one is not None}
+        replies = {one.identity: one.reply for one in found if one is not None}
+        return dict(sorted(replies.items()))
 
     async def hand_over(self, member: str) -> str:
         await self._elector.hand_over(member)

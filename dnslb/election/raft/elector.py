@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
@@ -21,6 +22,8 @@ from dnslb.net.clock import Clock
 from dnslb.ports import PublishLease
 
 CATCH_UP_S = 2.0
+PREFERRED_S = 0.5
+"""How long a transfer waits for the best successor to catch up before it also tries the others."""
 LEAVE_S_MAX = 1.2
 UNSTEADY_LOSSES, UNSTEADY_S = 8, 10.0
 """The lease counts as unstable if a leader loses it this many times within this many seconds."""
@@ -41,7 +44,7 @@ class RaftElector:
 
     Call `after_event` after each event of the node, in the same turn of the event loop, so that a
     lost lease is published before anything else runs. ``nonce`` identifies this process in fencing
-    tokens.
+    tokens. ``rank_successors`` returns the voters that could take over, best first.
     """
 
     def __init__(
@@ -53,7 +56,9 @@ class RaftElector:
         owner_id: str,
         nonce: str,
         note: EventRecorder,
+        rank_successors: Callable[[], Awaitable[list[str]]],
     ) -> None:
+        self.rank_successors = rank_successors
         self._node = node
         self._clock = clock
         self._workers = workers
@@ -90,7 +95,8 @@ class RaftElector:
         """Publish the lease to the daemon if it has changed."""
         lease = self._lease()
         if self._publish is not None and lease != self._published:
-            if lease is None and self._is_leader_in(self._member.term):
+            is_planned = self._transfer_lock.locked()
+            if lease is None and not is_planned and self._is_leader_in(self._member.term):
                 self._lease_loss_times.append(self._clock.now().mono)
             self.interruptions += lease is None
             self._published = lease
@@ -198,14 +204,15 @@ class RaftElector:
     async def hand_over(self, target: str | None) -> tuple[str, int]:
         """Transfer the leadership, and return the new leader and its term.
 
-        If ``target`` is None, the most up-to-date voter is chosen. Raises `CommandRefused` if the
+        If ``target`` is None, the best-ranked voter is chosen. Raises `CommandRefused` if the
         transfer fails; either this member or another one may then be the leader.
         """
+        targets = await self.rank_successors() if target is None else [target]
         async with self._transfer_lock:
             self.interruptions += 1
-            return await self._hand_over(target)
+            return await self._hand_over(targets)
 
-    async def _hand_over(self, target: str | None) -> tuple[str, int]:
+    async def _hand_over(self, targets: Sequence[str]) -> tuple[str, int]:
         member, timings = self._member, self._member.settings.timings
         if member.role != "leader":
             raise CommandRefused(f"{member.id} is no longer the leader.")
@@ -215,7 +222,7 @@ class RaftElector:
         try:
             if lease is not None:
                 await self._workers.quiesce(lease.token)
-            successor = await self._start_transfer(target, term)
+            successor = await self._start_transfer(targets, term)
         except BaseException:
             if self._is_leader_in(term):
                 member.freeze_proposals(None)
@@ -233,7 +240,7 @@ class RaftElector:
             f"yet. Check `dnslbctl status`, and try again if {successor} has not taken over."
         )
 
-    async def _start_transfer(self, target: str | None, term: int) -> str:
+    async def _start_transfer(self, targets: Sequence[str], term: int) -> str:
         """Block new proposals until the successor has the whole log, then tell it to start an
         election.
 
@@ -241,7 +248,8 @@ class RaftElector:
         writes before the successor is sent the `TimeoutNow` message.
         """
         member = self._member
-        deadline = self._clock.now().mono + CATCH_UP_S
+        began_mono = self._clock.now().mono
+        deadline = began_mono + CATCH_UP_S
         while True:
             if not self._is_leader_in(term):
                 raise CommandRefused(
@@ -249,11 +257,16 @@ class RaftElector:
                     "status` shows the current leader."
                 )
             member.freeze_proposals("A leadership transfer is in progress; try again.")
+            now = self._clock.now().mono
+            tried = targets[:1] if now < began_mono + PREFERRED_S else targets
+            ready = (one for one in tried if member.match_of(one) == member.journal.last)
             try:
-                return self._node.transfer_leadership(target)
+                return self._node.transfer_leadership(next(ready, tried[0] if tried else None))
             except CommandRefused:
-                if self._clock.now().mono >= deadline:
+                if now >= deadline:
                     raise
+                # A member that has disconnected keeps its log position, so do not choose it again.
+                targets = [one for one in targets if one in self._node.transport.peers] or targets
             with trio.move_on_at(deadline):
                 await self._node.wait_event()
 

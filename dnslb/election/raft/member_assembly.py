@@ -65,6 +65,7 @@ from dnslb.election.raft.state_machine import (
 )
 from dnslb.election.raft.status import ClusterStatus, MemberInfo, StoppedSibling
 from dnslb.election.raft.successor_probes import RaftSuccessors
+from dnslb.election.raft.successor_ranking import rank_successors
 from dnslb.election.raft.transport import Dial, VerifyPeer
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import DirectoryGuardedElector, StateDirectoryMonitor
@@ -203,6 +204,7 @@ class RaftElection:
             owner_id=options.owner_id,
             nonce=nonce,
             note=around.note,
+            rank_successors=lambda: rank_successors(self.node, self.status.inquiries),
         )
         self._membership = MembershipChanges(self.node, clock)
         self._operations = AsyncOperations()
@@ -390,8 +392,9 @@ class RaftElection:
             others = self.status.voters_with_other_config(member.configuration.voters)
             if member.role != "leader" or not others:
                 continue
+            ranked = (one for one in await self.elector.rank_successors() if one in others)
             try:
-                successor, term = await self.elector.hand_over(others[0])
+                successor, term = await self.elector.hand_over(next(ranked, others[0]))
             except CommandRefused:
                 continue
             why = f"the configuration of {member.id} has an error"

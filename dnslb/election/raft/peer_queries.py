@@ -1,12 +1,12 @@
 """Queries that a member sends to its peers for their local alerts and configuration details.
 
-The responses are only shown to the operator, and never affect a decision. A release that does not
-know a query rejects it.
+The responses are shown to the operator and rank the leader's successors; no safety rule depends on
+them. A release that does not know a query rejects it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Annotated
 
@@ -103,6 +103,20 @@ class PeerPoller:
                 nursery.start_soon(self._poll_peer, peer, theirs, ours)
                 if peer not in self._features:
                     nursery.start_soon(self._ask_features, peer)
+
+    async def refresh_alerts(self, peers: Iterable[str], timeout_s: float) -> set[str]:
+        """Query the local alerts of ``peers`` now, and return the peers that sent them in time."""
+        responded: set[str] = set()
+
+        async def refresh(peer: str) -> None:
+            with suppress(CommandRefused, msgspec.MsgspecError), trio.move_on_after(timeout_s):
+                self.alerts[peer] = _alerts(await self._query_peer(peer, ALERTS))
+                responded.add(peer)
+
+        async with trio.open_nursery() as nursery:
+            for peer in peers:
+                nursery.start_soon(refresh, peer)
+        return responded
 
     async def _ask_features(self, peer: str) -> None:
         # Do not remember a failure, so that the next poll asks again. The cause may be a timeout,

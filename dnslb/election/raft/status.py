@@ -276,8 +276,8 @@ SILENT_S = 10.0
 REFUSED_S = 15.0
 TERMS_S = 30.0
 TERMS_MAX = 5
-"""An alert fires if there are more terms than this within `TERMS_S`, which happens when the members
-respond to each other too slowly.
+"""An alert fires if there are more unplanned elections than this within `TERMS_S`, which happens
+when the members respond to each other too slowly. Leadership transfers do not count.
 """
 RESERVE_S = 7.0
 """How long the cluster may be unable to survive the failure of some voter before an alert fires.
@@ -600,7 +600,7 @@ class ClusterStatus:
             rows[UNSTEADY, me.id] = alert_text.unstable_lease_alert(
                 me.id, lease_s, is_wan=self._is_wan
             )
-        self._terms.append(member.term)
+        self._terms.append(member.unplanned_term)
         if (terms := len({*self._terms})) > TERMS_MAX:
             rows[UNSTEADY, me.id] = alert_text.frequent_elections_alert(
                 terms, TERMS_S, is_wan=self._is_wan

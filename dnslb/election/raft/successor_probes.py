@@ -48,11 +48,12 @@ class RaftSuccessors:
                 # Releases before 0.4.0 reject this request, so they are never chosen as successor.
                 log.debug("%s did not probe the providers: %s", peer, error)
 
+        ranked = await self._elector.rank_successors()
         with trio.move_on_after(ROUND_S):
             async with trio.open_nursery() as nursery:
-                for peer in self._node.member.configuration.voters & self._node.transport.peers:
+                for peer in ranked:
                     nursery.start_soon(ask_one, peer)
-        return replies
+        return {peer: replies[peer] for peer in ranked if peer in replies}
 
     async def hand_over(self, member: str) -> str:
         successor, _ = await self._elector.hand_over(member)

@@ -1,0 +1,53 @@
+"""Detects a provider that passes probes but does not respond to the leader's real calls. No I/O.
+
+A firewall or proxy can pass reads and drop writes. No member may write without the lease, so the
+only way to learn whether another one can is to hand over to it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dnslb.model.records import Failure
+
+APART_S = 8.0
+"""Calls must fail at least this far apart, so that one incident in many zones counts once."""
+KEPT_S = 120.0
+"""How long an unanswered call counts. This is longer than a retry delay plus a timeout."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Streak:
+    first_mono: float
+    last_mono: float
+    failure: Failure
+    has_write: bool
+
+
+class UnansweredCalls:
+    """The current streak of calls without a response, for each provider."""
+
+    def __init__(self) -> None:
+        self._streaks: dict[str, _Streak] = {}
+
+    def record(self, provider: str, failure: Failure, mono: float, *, is_write: bool) -> None:
+        """Record a call that got no response."""
+        before = self._streaks.get(provider)
+        if before is None or mono - before.last_mono > KEPT_S:
+            before = _Streak(mono, mono, failure, False)
+        has_write = is_write or before.has_write
+        self._streaks[provider] = _Streak(before.first_mono, mono, failure, has_write)
+
+    def end(self, provider: str, *, only_reads: bool = False) -> None:
+        """End the provider's streak; with ``only_reads``, only if no write is part of it."""
+        streak = self._streaks.get(provider)
+        if streak is not None and not (only_reads and streak.has_write):
+            del self._streaks[provider]
+
+    def stalled(self, mono: float) -> dict[str, Failure]:
+        """Return the providers that have repeatedly not responded, each with its last failure."""
+        return {
+            provider: streak.failure
+            for provider, streak in self._streaks.items()
+            if streak.last_mono - streak.first_mono >= APART_S and mono - streak.last_mono <= KEPT_S
+        }
