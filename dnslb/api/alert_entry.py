@@ -41,6 +41,8 @@ class Entry(NamedTuple):
     """The kinds that this one can be a consequence of, in order of preference."""
     stops_failover: bool = False
     """Whether a server that fails now might stay in DNS because of this problem."""
+    may_affect_clients: bool = False
+    """Whether clients may get errors because of this, although every check passes."""
     by_error: bool = False
     """Whether the alert explains others only if they quote the same provider error."""
     topic: str = ""

@@ -136,7 +136,8 @@ class Kind(StrEnum):
         stops_failover=True, topic="health", event="frozen")
     LOOPBACK_PUBLISHED = Entry("loopback-published", "loopback address configured", WARNING, "name",
         "dnslb publishes an address that clients cannot reach.",
-        "Give the endpoint a public `address`.")
+        "Give the endpoint a public `address`.",
+        may_affect_clients=True)
     CIRCULAR_CHECK = Entry("circular-check", "circular health check", WARNING, "name",
         "A check connects to a name whose records dnslb itself changes.",
         "Check the server's own address instead.")
@@ -261,8 +262,8 @@ class Kind(StrEnum):
         "server responds with an error, which may concern only the check.",
         "If clients get that error too, use an `exec` check that fails on it.")
     ROLE_UNCHECKED = Entry("role-unchecked", "role not verified", WARNING, "name",
-        "An endpoint of a name with `role` cannot verify that role, so it never counts as healthy.",
-        "Check it with `redis://`.")
+        "No check verifies an address's [`role`](../guides/health-checks.md#redis-roles), so it is "
+        "never added to DNS.", "Give it a `redis://` check, or remove `role`.")
     CHECK_CACHED = Entry("check-cached", "health check answered by a cache", INFO, "other",
         "A cache answers the check, so it would miss a failed application.",
         "[Make the check reach the "
@@ -277,11 +278,13 @@ class Kind(StrEnum):
         "application](../guides/health-checks.md#does-the-check-reach-the-application).")
     RESPONSE_STALE = Entry("response-stale", "stale health check response", WARNING, "other",
         "A cache answers with a stale page, so the application may be down.",
-        "Check the application, and drain the server if it is down.", stops_failover=True)
+        "Check the application, and drain the server if it is down.", stops_failover=True,
+        may_affect_clients=True)
     RESPONSE_STATIC = Entry("response-static",
         "health check now gets a static file", WARNING, "other",
         "A static file has replaced the application's response, so the application may be down.",
-        "Check the application, and drain the server if it is down.", stops_failover=True)
+        "Check the application, and drain the server if it is down.", stops_failover=True,
+        may_affect_clients=True)
     CERTIFICATE_EXPIRES = Entry("certificate-expires",
         "endpoint certificate expiry", WARNING, "other",
         "The certificate of an endpoint expires soon.", "Renew it.")
@@ -419,13 +422,15 @@ class Kind(StrEnum):
         "List reachable ones in `verify-servers`, or set it to `off`.")
     DELEGATED_ELSEWHERE = Entry("delegated-elsewhere", "zone delegated elsewhere", WARNING, "zone",
         "The zone is delegated to other name servers than those that dnslb updates.",
-        "Correct the delegation, or use the provider that serves the zone.", stops_failover=True)
+        "Correct the delegation, or use the provider that serves the zone.", stops_failover=True,
+        may_affect_clients=True)
     SIGNATURES_ENDED = Entry("signatures-ended", "DNSSEC signatures expired", WARNING, "zone",
         "Validating resolvers cannot resolve the zone.", "Sign the zone again.")
     DEAD_HINT = Entry("dead-hint", "failed address in HTTPS record", WARNING, "name",
         "An [HTTPS record](../providers/README.md#addresses-in-https-records) points browsers to "
         "a failed address.",
-        "Remove the address hints from that record.")
+        "Remove the address hints from that record.",
+        may_affect_clients=True)
     UNCONDITIONAL_WRITES = Entry("unconditional-writes", "unfenced writes", INFO, "zone",
         "The service rejects the [fencing "
         "condition](../providers/README.md#fencing-at-cloudflare-and-route-53), so dnslb writes "

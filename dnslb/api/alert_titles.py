@@ -12,7 +12,8 @@ from dnslb.api.alert_kinds import Kind, entry_of
 
 TITLES: Mapping[str, str] = {kind.value: kind.entry.title for kind in Kind}
 """The title of each alert kind."""
-_MORE = "more"
+MORE = "more"
+"""The subject of the alert that stands for the unlisted alerts of its kind."""
 _PLACEHOLDER_SUBJECTS = frozenset(
     {
         *("agents", "autodns", "cluster", "dnslb", "etcd", "everything", "file-reload-command"),
@@ -46,7 +47,7 @@ def display_subject(kind: str, subject: str, server: str = "") -> str:
         return ""
     if kind == "server-silent" and server:
         return server
-    if subject == _MORE:
+    if subject == MORE:
         return "further alerts"
     if has_change_id(kind):
         return f"change {subject}"
@@ -56,7 +57,7 @@ def display_subject(kind: str, subject: str, server: str = "") -> str:
         shown = subject.removeprefix("-") if kind == "config-restart" else subject
     if shown in _PLACEHOLDER_SUBJECTS:
         return suffix and f"provider {suffix}"
-    if suffix == _MORE:
+    if suffix == MORE:
         return f"other names in {shown}"
     return f"{shown} at {suffix}" if suffix else shown
 

@@ -32,6 +32,32 @@ class About(TypedDict, total=False):
     """
 
 
+class AlertGroup(TypedDict, total=False):
+    """What a front end needs to show alike alerts as one; see `dnslb.api.alert_groups`."""
+
+    cause: str
+    """An opaque value that alerts of one kind share if they have the same cause."""
+    label: str
+    """The subject as a list of subjects should show it."""
+    count: int
+    """The number of alerts that this entry stands for."""
+
+
+class Impact(TypedDict):
+    """Whether clients are affected."""
+
+    level: Literal["affected", "possible", "none"]
+    sentence: str
+
+
+class Flapping(TypedDict):
+    """How many addresses have failed again soon after recovering, and the worst of them."""
+
+    addresses: int
+    name: str
+    address: str
+
+
 class Attention(TypedDict):
     """An active alert."""
 
@@ -47,6 +73,7 @@ class Attention(TypedDict):
     """The subject of another alert that covers this one; null or absent if there is none."""
     about: NotRequired[About]
     """Machine-readable facts. Absent only from daemons up to 0.2.0."""
+    group: NotRequired[AlertGroup]
 
 
 class Leader(TypedDict):
@@ -141,6 +168,8 @@ class Zone(TypedDict):
     """The name of the provider's configuration table; "" if there is only one provider."""
     not_serving: NotRequired[list[str]]
     """The entries of ``unasked`` whose servers respond but do not serve the zone."""
+    silent: NotRequired[bool]
+    """Whether none of the queried name servers gives a usable response."""
 
 
 class Site(TypedDict):
@@ -211,12 +240,13 @@ class Answers(TypedDict):
     dead_in_dns: DeadInDns
     asked_zones: NotRequired[int]
     """The number of zones whose name servers can be queried."""
+    impact: NotRequired[Impact]
 
 
 class Status(TypedDict):
     """The overall status of an instance, as shown by ``dnslbctl status``.
 
-    ``dns``, ``dead_in_dns`` and ``asked_zones`` are described in `Answers`.
+    ``dns``, ``dead_in_dns``, ``asked_zones`` and ``impact`` are described in `Answers`.
     """
 
     instance_id: str
@@ -262,6 +292,8 @@ class Status(TypedDict):
     overrides: NotRequired[list[StandingOrder]]
     """The oldest twenty of the ``overrides_total`` overrides on endpoints and sites."""
     overrides_total: NotRequired[int]
+    impact: NotRequired[Impact]
+    flapping: NotRequired[Flapping | None]
 
 
 class Member(TypedDict):

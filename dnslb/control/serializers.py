@@ -20,7 +20,8 @@ from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
 from dnslb.compat.address_override_encoding import encode_subject
-from dnslb.control.alert_facts import about_message
+from dnslb.control.alert_facts import linked_alert_message
+from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.model.availability import AvailabilityStats
 from dnslb.model.cluster import ClusterView
@@ -40,7 +41,6 @@ from dnslb.model.status import (
     LogEntry,
     SiteView,
     Status,
-    StatusAlert,
     ZoneView,
 )
 
@@ -77,17 +77,6 @@ def time_or_none(wall_s: float | None) -> str | None:
 
 
 # -------------------------------------------------------------------------------------- status
-
-
-def alert_message(row: StatusAlert) -> messages.Attention:
-    return {
-        "severity": row.severity,
-        "kind": row.kind,
-        "subject": row.subject,
-        "since": to_time(row.since_wall),
-        "sentence": row.sentence,
-        "next": row.next,
-    }
 
 
 def status_message(
@@ -131,14 +120,7 @@ def status_message(
             if view.published and view.published != view.desired
         ),
         "stale": leader is None,
-        "attention": [
-            {
-                **alert_message(row),
-                "part_of": row.part_of,
-                "about": about_message(row, status.loadbalancers),
-            }
-            for row in status.attention
-        ],
+        "attention": [linked_alert_message(row, status.loadbalancers) for row in status.attention],
         "at": to_time(now.wall),
         "revision": status.revision,
         "cluster_id": cluster.cluster_id,
@@ -161,6 +143,7 @@ def status_message(
         **served_dns_message(status),
         "overrides": [override_list_entry(override) for override in overrides[:OVERRIDES_MAX]],
         "overrides_total": len(overrides),
+        "flapping": flapping_message(status),
     }
 
 
@@ -227,6 +210,7 @@ def zone_message(zone: ZoneView) -> messages.Zone:
         "unverified": zone.unverified,
         "provider": zone.provider,
         "not_serving": list(zone.not_serving),
+        "silent": zone.silent,
     }
 
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.codec import to_time
+from dnslb.control.client_impact import client_impact
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import NO_PROVIDER, LoadBalancerView, Status, ZoneView
@@ -19,9 +20,11 @@ NAMES_MAX = 20
 
 def served_dns_message(status: Status) -> messages.Answers:
     """Summarize whether DNS serves what dnslb wrote, and which failed addresses it returns."""
+    dead = _to_message([*_failed_addresses_in_dns(status)])
     return {
         "dns": _state_of(status),
-        "dead_in_dns": _to_message([*_failed_addresses_in_dns(status)]),
+        "dead_in_dns": dead,
+        "impact": client_impact(status, dead),
         "asked_zones": sum(zone.unverified is None for zone in status.zones.values()),
     }
 

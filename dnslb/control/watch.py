@@ -454,6 +454,8 @@ def with_leader_data(
     if answers is not None:
         led["dns"], led["dead_in_dns"] = answers["dns"], answers["dead_in_dns"]
         led["asked_zones"] = answers.get("asked_zones", 0)
+        if "impact" in answers:
+            led["impact"] = answers["impact"]
     return led
 
 

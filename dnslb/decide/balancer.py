@@ -905,7 +905,25 @@ class Balancer:
             sites=count_by_site(self.lb.sites, expected),
             deaths=tuple(deaths),
             down_since=self._down_since() if DOWN in self._states else {},
+            failure=self._describe_failure(deaths[0].address, votes) if deaths else "",
+            overridden_up=tuple(
+                (address, override)
+                for address, override in self._active_overrides.items()
+                if state == "down" and self.dampers[address].state == "up"
+            ),
+            flapping=tuple(
+                (address, flaps)
+                for address, damper in (self.dampers.items() if self.flaps else ())
+                if (flaps := damper.flap_count(now.mono))
+            ),
         )
+
+    def _describe_failure(self, address: str, votes: VoteCount) -> str:
+        """Name a failed address with the agents' reason, or return "" if they give none."""
+        pairs = zip(self.lb.endpoints, self.indexes, strict=True)
+        reasons = (votes.details.why_down(i) for one, i in pairs if one.address == address)
+        reason = next(filter(None, reasons), None)
+        return "" if reason is None else f"{address.removesuffix('.')}: {reason}"
 
     def _down_since(self) -> dict[str, float]:
         """Return the time at which each down address went down.

@@ -18,3 +18,5 @@ class Incident:
     """A one-line description for the notification."""
     problems: tuple[tuple[str, str, Severity], ...]
     """The kind, subject and last notified severity of each alert that is still active."""
+    title: str = ""
+    """The title and subject under which it was last notified; "" if an older release sent it."""

@@ -68,7 +68,9 @@ class AlertFacts(NamedTuple):
     It is never parsed, only compared to link alerts that have the same cause.
     """
     shown_subject: str = ""
-    """What an outage alert's label names; only the log and the notifier set it, for their use."""
+    """What a label should name instead of the subject: a held change's name, or an outage's."""
+    omitted: int = 0
+    """For the subject `MORE`, the number of alerts that it stands for."""
     causes: tuple[tuple[str, str], ...] = ()
     """The kind and subject of each alert that would explain this one; "" matches any subject."""
 
@@ -256,6 +258,13 @@ class LoadBalancerView:
     """The TTL that dnslb last wrote or adopted; it differs from ``ttl`` after an external edit."""
     is_new: bool = False
     """Whether health is unknown only because new addresses await their first checks or up-after."""
+
+    failure: str = ""
+    """The first of ``deaths``, with the reason why its check fails."""
+    overridden_up: tuple[tuple[str, Override], ...] = ()
+    """If the name is down, the addresses that pass their checks, but are drained or forced down."""
+    flapping: tuple[tuple[str, int], ...] = ()
+    """The addresses that are flapping, each with its number of flaps."""
 
     @cached_property
     def endpoints(self) -> tuple[EndpointView, ...]:

@@ -6,13 +6,12 @@ explanations, such as `why`, are fetched from the daemon instead.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from types import MappingProxyType
 
 from dnslb.api import messages
-from dnslbctl.console.forms.base import format_command_line
 from dnslbctl.console.rows import CHANGES, REPAIR, RowFormatter
-from dnslbctl.output import Line, count, sanitize
+from dnslbctl.output import Line, sanitize
 from dnslbctl.pages.alerts import OUTAGE, alert_lines
 from dnslbctl.pages.changes import change_lines
 from dnslbctl.pages.endpoints import endpoint_lines
@@ -37,33 +36,7 @@ def alert_details(
         if step == REPAIR:
             helps = ("x", "for troubleshooting commands")
     message: list[Line] = [[(sanitize(row["sentence"]), "")]] if with_message else []
-    return alert_lines(
-        row, rows.subject_of(row), rows, helps, [*message, *_override_hints(rows, row)]
-    )
-
-
-def _override_hints(rows: RowFormatter, row: messages.Attention) -> Iterator[Line]:
-    """Yield a hint for each load balancer in an outage whose healthy endpoints are withdrawn by an
-    override.
-    """
-    if row["kind"] != OUTAGE or not rows.picture.status["loadbalancers"]["down"]:
-        return
-    for name, balancer in rows.picture.lbs.items():
-        if balancer.head["state"] != "down" or name not in row["about"].get("names", ()):
-            continue
-        healthy = (one for one in balancer.rows if one.state == "up")
-        if out := [one for one in healthy if one.override and "node" not in one.override]:
-            order = out[0].override
-            subject = f"site:{order['site']}" if order and order.get("site") else out[0].id
-            text = (
-                f"healthy, but withdrawn by an override: {count(len(out), 'endpoint')} of "
-                f"{sanitize(name)}"
-            )
-            yield [("note  ", "dim"), (text, "warn")]
-            yield [
-                ("next  ", "dim"),
-                (sanitize(format_command_line("clear", subject, lb=name)), "key"),
-            ]
+    return alert_lines(row, rows.subject_of(row), rows, helps, message)
 
 
 def endpoint_details(rows: RowFormatter, key: Key | str, votes: Votes) -> list[Line]:

@@ -9,12 +9,13 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from dnslb.api import messages
+from dnslb.api.alert_groups import shown_subject
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.codec import from_time
 from dnslbctl import display_terms as words, sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
 from dnslbctl.output import Span, Terminal, sanitize, short_duration, time_left
-from dnslbctl.pages.alerts import rejected_change_ids, subject_of_alert
+from dnslbctl.pages.alerts import rejected_change_ids, root_cause_alerts
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
 from dnslbctl.pages.events import event_message
@@ -66,7 +67,7 @@ class RowFormatter(RenderContext):
 
     def find_alert(self, key: tuple[str, str]) -> messages.Attention | None:
         """Return the alert with this (kind, subject), or None if it has resolved."""
-        rows = self.picture.status["attention"]
+        rows = (*root_cause_alerts(self.picture.status), *self.picture.status["attention"])
         return next((row for row in rows if (row["kind"], row["subject"]) == key), None)
 
     def alert_cells(self, key: tuple[str, str]) -> Sequence[Span]:
@@ -88,8 +89,8 @@ class RowFormatter(RenderContext):
 
     def subject_of(self, row: messages.Attention) -> str:
         """Return an alert's subject for display, with a held change's record instead of its id."""
-        held = self.picture.held_change(row["subject"])
-        return subject_of_alert(row) if held is None else f"{held['name']} {held['type']}"
+        held = None if "count" in row.get("group", {}) else self.picture.held_change(row["subject"])
+        return shown_subject(row) if held is None else f"{held['name']} {held['type']}"
 
     def action_label(self, row: messages.Attention) -> str:
         """Return the label of what `x` does for an alert, or "" if it does nothing."""

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.alert_titles import alert_title, display_subject
+from dnslb.api.alert_titles import MORE, alert_title
 from dnslbctl.display_terms import SEVERITIES, RenderContext
 from dnslbctl.output import Line, Terminal, paragraph, sanitize, since
 
@@ -15,8 +16,6 @@ if TYPE_CHECKING:
 
 OUTAGE = Kind.OUTAGE
 """The kind of alert for many simultaneous failures; its subject names only one of them."""
-_MORE = "more"
-"""The subject of the alert that stands for the unlisted alerts of its kind."""
 _KINDS_NOT_SHOWN = (OUTAGE, Kind.RELEASED)
 """The kinds that would contradict their alert.
 
@@ -27,16 +26,17 @@ An endpoint failure is not an outage, and the advice of "released" is to release
 def root_cause_alerts(status: messages.Status) -> list[messages.Attention]:
     """Return the root-cause alerts, omitting those that are only an effect of another.
 
+    Alike alerts are grouped into one.
     A notice does not hide a warning or a critical alert, because the headline counts those.
     """
     roots = [row for row in status["attention"] if not row.get("part_of")]
     notices = {row["subject"] for row in roots if row["severity"] == "info"}
     notices -= {row["subject"] for row in roots if row["severity"] != "info"}
-    return [
+    return grouped(
         row
         for row in status["attention"]
         if not (cause := row.get("part_of")) or (cause in notices and row["severity"] != "info")
-    ]
+    )
 
 
 def rejected_change_ids(status: messages.Status) -> frozenset[str]:
@@ -49,7 +49,7 @@ def describe_held(status: messages.Status, held: Sequence[messages.Change]) -> s
     ids, rejected = {change["id"] for change in held}, rejected_change_ids(status)
     if ids <= rejected:
         return "a rejected change"
-    if ids & rejected or _MORE in rejected:
+    if ids & rejected or MORE in rejected:
         return "a held or rejected change"
     return "a change awaiting approval"
 
@@ -61,12 +61,12 @@ def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
     count as awaiting approval.
     """
     total, rejected_ids = status["held_changes"], rejected_change_ids(status)
-    if _MORE not in rejected_ids:
+    if MORE not in rejected_ids:
         rejected = min(len(rejected_ids), total)
         return total - rejected, rejected
     waiting = [row for row in status["attention"] if row["kind"].startswith("held-")]
     # Each of these alerts may stand for several changes.
-    if any(row["subject"] == _MORE or row["kind"] == Kind.HELD_RETURN for row in waiting):
+    if any(row["subject"] == MORE or row["kind"] == Kind.HELD_RETURN for row in waiting):
         return total, 0
     held = min(len(waiting), total)
     return held, total - held
@@ -78,7 +78,7 @@ def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal)
     for row in rows:
         mark, word, tone = SEVERITIES[row["severity"]]
         head = terminal.paint(f"{terminal.mark(mark)} {word.upper()}", tone)
-        what = terminal.paint(_heading(row, subject_of_alert(row)), "bold")
+        what = terminal.paint(_heading(row, shown_subject(row)), "bold")
         age = since(row["since"], at)
         # A name may have gone down long after the first of an outage's endpoints failed.
         is_outage = row["kind"] == OUTAGE and row["severity"] != "info"
@@ -88,11 +88,6 @@ def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal)
         if row["next"]:
             lines += paragraph(row["next"], terminal, 12, f"    {terminal.mark('to'):<2}next: ")
     return lines
-
-
-def subject_of_alert(row: messages.Attention) -> str:
-    """Return an alert's subject for display, or "" if it adds nothing to the title."""
-    return display_subject(row["kind"], row["subject"], row.get("about", {}).get("server", ""))
 
 
 def alert_lines(

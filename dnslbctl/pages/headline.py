@@ -68,6 +68,11 @@ def is_health_unknown(status: messages.Status) -> bool:
     return not status["endpoints"]["living"] and names["unknown"] > 0 and not names["down"]
 
 
+def names_may_not_resolve(status: messages.Status) -> bool:
+    """Return whether none of the name servers of some zone responds."""
+    return any(zone.get("silent") for zone in status["zones"])
+
+
 def _blocking_state(status: messages.Status) -> Headline | None:
     """Return the headline if DNS updates have stopped or an alert needs the operator."""
     severities = {alert["severity"] for alert in status["attention"]}
@@ -141,6 +146,8 @@ def _why_unknown(status: messages.Status) -> str:
 def _dns_state(status: messages.Status) -> Headline:
     """Return the headline for when all names are healthy, which depends on what DNS returns."""
     word, tone = "UNVERIFIED", ""
+    if names_may_not_resolve(status):
+        return Headline(word, "warn", "All endpoints are up, but the name servers do not respond.")
     match status.get("dns", "answered"):  # Older daemons omit the `dns` field.
         case "answered" | "unwritten" if status["gate"] and status["role"] == "leader":
             word, tone, dns = "STARTING", "warn", "failover begins once enough agents have reported"

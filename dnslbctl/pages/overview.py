@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, STATES, override_target
 from dnslbctl.failover_times import still_cached
-from dnslbctl.output import addresses, count, record_value, sanitize, short_duration, time_left
+from dnslbctl.output import addresses, count, sanitize, short_duration, time_left
 from dnslbctl.pages.alerts import describe_held
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
-from dnslbctl.pages.status import addresses_in_dns, describe_failed_addresses
+from dnslbctl.pages.status import addresses_in_dns, describe_failed_addresses, describe_flapping
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -37,10 +36,11 @@ def overview(picture: ViewModel, sight: RenderContext, *, is_stale: bool = False
     `is_stale` is true if the console has lost its connection to the daemon.
     """
     nothing: Line = [("none recorded", "dim")]
+    flapping = describe_flapping(picture.status)
     said: tuple[tuple[str, Line], ...] = (
         ("names", _names(picture)),
         ("endpoints", _endpoints(picture, is_stale=is_stale)),
-        ("flapping", _flapping(picture)),
+        ("flapping", [(flapping, "warn")] if flapping else []),
         ("agents", _agents(picture.agents)),
         ("members", cluster_line(picture.members, picture.status)),
         ("last write", last_write(picture.changes, sight.since) or nothing),
@@ -87,54 +87,17 @@ def client_impact_lines(
         return [[(f"{'impact':12}", "dim"), ("unknown while dnslb is unreachable", "warn")]]
     if client_impact_banner(status, sight) or not status["loadbalancers"]["total"]:
         return []
-    unknown = picture.counts()["unknown"]
-    dead = status.get("dead_in_dns")
-    said, tone = "none: no failed address is in DNS", "ok"
-    # Only a warning: a failed address normally leaves DNS within seconds.
-    if dead and dead["addresses"]:
-        said = f"clients get {count(dead['addresses'], 'failed address', 'failed addresses')}"
-        tone = "warn"
-    elif problem := _record_problem(picture):
-        said, tone = problem, "warn"
-    elif cached := still_cached(picture.changes, sight.now_s):
-        said, tone = cached, "warn"
-    elif status["provider"] is not None and (unread := status["unread_names"]):
-        said, tone = f"unknown: the records of {count(unread, 'name')} have not been read", "warn"
-    elif unknown:
-        said = f"possible: the health of {count(unknown, 'endpoint')} is unknown"
-        tone = "warn"
-    elif any(row["severity"] == "critical" for row in status["attention"]):
-        said, tone = "no failed address is known to be in DNS, but see the alerts", "warn"
-    elif status.get("dns", "unknown") in ("unasked", "unknown"):
-        said, tone = "none known (not confirmed by the name servers)", ""
+    if (impact := status.get("impact")) is None:  # An older daemon does not report it.
+        return []
+    said, tone = sanitize(impact["sentence"]), "warn"
+    if impact["level"] == "none":
+        is_seen = status.get("dns", "unknown") not in ("unasked", "unknown")
+        if cached := still_cached(picture.changes, sight.now_s):
+            said = cached
+        elif all(row["severity"] == "info" for row in status["attention"]):
+            said += "" if is_seen else " (not confirmed by the name servers)"
+            tone = "ok" if is_seen else ""
     return [[(f"{'impact':12}", "dim"), (said, tone)]]
-
-
-def _record_problem(picture: ViewModel) -> str:
-    """Describe names with no address, an unchecked address or only a wildcard; "" if none."""
-    if picture.status["provider"] is None:
-        return ""
-    empty = {name for name, one in picture.lbs.items() if one.head["published"] == []}
-    covered = empty.intersection(
-        change["name"]
-        for row in picture.status["attention"]
-        if row["kind"] == Kind.HELD_WILDCARD
-        for change in picture.held_changes_of_alert(row)
-    )
-    # A wildcard may answer for these too: the API shows one only while a change awaits approval.
-    if bare := empty - covered:
-        if len(bare) == 1:
-            return f"{sanitize(min(bare))} has no addresses of its own in DNS"
-        return f"{len(bare):,} names have no addresses of their own in DNS"
-    for name, one in picture.lbs.items():
-        unwanted = set(one.head["published"] or ()).difference(one.head["desired"])
-        if unwanted and (unchecked := unwanted.difference(row.address for row in one.rows)):
-            address = record_value(min(unchecked))
-            return f"unknown: {sanitize(name)} points to {address}, which is not health-checked"
-    if covered:
-        who = f"{sanitize(min(covered))} is" if len(covered) == 1 else f"{len(covered):,} names are"
-        return f"{who} still answered by a wildcard"
-    return ""
 
 
 def _names(picture: ViewModel) -> Line:
@@ -168,17 +131,6 @@ def _endpoints(picture: ViewModel, *, is_stale: bool) -> Line:
         (alive if total else "", "" if living + counts["drained"] == total else "warn"),
         (f"; {addresses_in_dns(picture.status, is_stale=is_stale)}", ""),
     ]
-
-
-def _flapping(picture: ViewModel) -> Line:
-    """Describe the endpoint that flapped most often, and count the other flapping ones."""
-    if not (number := picture.counts()["flapping"]):
-        return []
-    balancers = (one for one in picture.lbs.values() if one.counts["flapping"])
-    flaps = ((row.flaps, one.name, row.address) for one in balancers for row in one.rows)
-    _, name, address = max(flaps)
-    several = f"{count(number, 'endpoint')}, including " if number > 1 else ""
-    return [(f"{several}{sanitize(address)} in {sanitize(name)}", "warn")]
 
 
 def _agents(agents: Sequence[messages.Agent]) -> Line:

@@ -39,7 +39,7 @@ from dnslbctl.pages.alerts import (
     root_cause_alerts,
 )
 from dnslbctl.pages.changes import last_write, summarize_failover_times
-from dnslbctl.pages.headline import headline, is_health_unknown
+from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_resolve
 from dnslbctl.pages.members import quorum_summary
 
 if TYPE_CHECKING:
@@ -50,7 +50,6 @@ _BANNER_LENGTH_MAX = 77
 _SILENT_S_MIN = 5.0
 """An agent that reported more recently is not silent but ignored, e.g. for reaching no anchor."""
 NAMES_TOLD_MAX = 3
-ALIKE_MAX = 5
 
 
 def status_page(
@@ -75,7 +74,13 @@ def status_page(
         lines += [*alerts_page(urgent, at, terminal), ""]
     held = _held_for_healthy_names(status, changes)
     rows: list[Sequence[Cell]] = [_loadbalancer_counts(status, held)]
+    if (impact := status.get("impact")) and any(row["severity"] != "info" for row in urgent):
+        rows.insert(
+            0, ("impact", (impact["sentence"], "" if impact["level"] == "none" else "warn"))
+        )
     rows += _endpoint_rows(status, held, urgent)
+    if flapping := describe_flapping(status):
+        rows.append(("flapping", (flapping, "warn")))
     rows += _override_rows(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
     if status["role"] == "waiting" and not status["agents"]:
@@ -157,6 +162,14 @@ def _endpoint_counts(status: messages.Status) -> str:
     if status["loadbalancers"]["unknown"] and up < total:
         return f"{text}, {total - up:,} {'down, drained' if has_drains else 'down'} or unknown"
     return f"{text} and not drained" if has_drains and up < total else text
+
+
+def describe_flapping(status: messages.Status) -> str:
+    """Name the address that flaps most often and count the others, or return "" if none does."""
+    if not (found := status.get("flapping")):
+        return ""
+    several = f"{found['addresses']:,} addresses, including " if found["addresses"] > 1 else ""
+    return sanitize(f"{several}{record_value(found['address'])} in {found['name']}")
 
 
 def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
@@ -249,17 +262,9 @@ def _in_dns_or_zone(status: messages.Status) -> str:
 
 
 def _other_notices(rows: Sequence[messages.Attention]) -> list[str]:
-    """Return the informational alerts not shown elsewhere on the page, a few of each kind."""
-    alike: dict[str, list[str]] = {}
-    for row in rows:
-        if row["severity"] == "info" and entry_of(row["kind"]).notice == "brief":
-            alike.setdefault(row["kind"], []).append(row["sentence"])
-    news = []
-    for sentences in alike.values():
-        news += sentences[:ALIKE_MAX]
-        if (more := len(sentences) - ALIKE_MAX) > 0:
-            news.append(f"and {count(more, 'similar notice')}")
-    return news
+    """Return the informational alerts that are not shown elsewhere on the page."""
+    brief = (row for row in rows if entry_of(row["kind"]).notice == "brief")
+    return [row["sentence"] for row in brief if row["severity"] == "info"]
 
 
 def check_page(status: messages.Status, terminal: Terminal) -> list[str]:
@@ -334,6 +339,9 @@ def _loadbalancer_counts(
     kinds = ("healthy", "degraded", "down", "unknown")
     parts = [f"{lbs[k]:,} {k}" for k in kinds if lbs[k]]  # type: ignore[literal-required]
     text = parts[0] if len(parts) == 1 else f"{lbs['total']:,} ({', '.join(parts)})"
+    if lbs["healthy"] and names_may_not_resolve(status):
+        parts[0] = f"{lbs['healthy']:,} with healthy endpoints"
+        text = f"{', '.join(parts)}, but the name servers do not respond"
     names = sorted({change["name"] for change in held})
     if len(names) == 1:
         text += f"; {names[0]} has {describe_held(status, held)}"

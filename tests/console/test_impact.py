@@ -29,4 +29,4 @@ def test_name_that_a_wildcard_answers_for_is_not_shown_as_an_outage(
     model.apply(parsed(b"".join(snapshot_chunks(1, sight(world.status)))))
     rows = RowFormatter(model, Terminal(width=120, colour=True, unicode=True))
     [[_, (text, _)]] = client_impact_lines(model, rows)
-    assert text == f"{SHOP} {impact}"
+    assert text == f"clients may be affected: {SHOP} {impact}"

@@ -234,7 +234,7 @@ def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> 
         await hands.until_shown(told, "no full round yet")
         just_died = replace(shop, down_since={"198.51.100.11": WALL - 2})
         daemon.shown.show(replace(CROWD, loadbalancers={shop.name: just_died}))
-        await hands.until_shown("impact      clients get 1 failed address")
+        await hands.until_shown("impact      clients are affected: some clients of shop")
         assert "in DNS for" not in hands.text
 
     drive(daemon.path, hand)

@@ -63,7 +63,14 @@ def told(world: World) -> list[str]:
                 "1 of 4 endpoints healthy"
             ),
         ),
-        ({}, 4, f"{WWW} is down: all 4 endpoints failed; {LAST_RESORT}"),
+        (
+            {},
+            4,
+            (
+                f"{WWW} is down: all 4 endpoints failed; {LAST_RESORT}"
+                ". Last check of 192.0.2.1: connection refused"
+            ),
+        ),
         (
             {"min_published": 2},
             3,
@@ -127,6 +134,7 @@ def test_outage_alert_names_the_published_fallback_address() -> None:
     assert sentence == (
         "www.example.org is down: both endpoints failed and were withdrawn from DNS; "
         "DNS now has 203.0.113.9"
+        ". Last check of 192.0.2.1: connection refused"
     )
 
 
@@ -139,6 +147,7 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     assert outage.sentence == (
         "26 of 40 endpoints failed; 6 withdrawals are held for approval in 3 changes "
         f"(withdrawal limit exceeded). This affects {FIRST_THREE} and 6 other names"
+        ". Last check of 192.0.6.0: connection refused"
     )
     assert f" run dnslbctl approve {' '.join(held)}, " in outage.next
     assert [row for row in world.status.attention if row.part_of is None] == [outage]
@@ -160,6 +169,7 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     assert sentence == (
         "lb0.example.org, lb1.example.org and lb2.example.org are down: "
         f"all 12 endpoints failed; {LAST_RESORT}"
+        ". Last check of 192.0.0.0: connection refused"
     )
     die(world, *[f"192.0.3.{j}" for j in range(4)])
     assert ", lb2.example.org and 1 other name are down: all 16 endpoints " in told(world)[0]
@@ -172,12 +182,14 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     assert sentence == (
         f"lb0.example.org is down: all 4 endpoints failed; {LAST_RESORT}. "
         "lb1.example.org is degraded (192.0.1.1 was withdrawn)"
+        ". Last check of 192.0.0.0: connection refused"
     )
     die(world, "192.0.2.1", "192.0.3.1")
     assert told(world) == [
         (
             "lb0.example.org is down, and more names are affected. In total, 7 of 40 endpoints "
-            "failed; 4 of them are still in DNS as a last resort"
+            "failed; 4 of them are still in DNS as a last resort. Last check of 192.0.0.0: "
+            "connection refused"
         )
     ]
 
@@ -246,6 +258,7 @@ def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
     assert row.sentence == (
         f"{WWW} is down: 192.0.2.1 failed but is still in DNS as a last resort. "
         f"{API} is degraded (192.0.2.1 was withdrawn)"
+        ". Last check of 192.0.2.1: connection refused"
     )
     assert row.facts is not None
     assert row.facts.names == (WWW, API)
@@ -260,6 +273,7 @@ def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
     assert later.sentence == (
         f"{WWW} is down: both endpoints failed; {LAST_RESORT}. "
         f"{API} is degraded (192.0.2.1 was withdrawn)"
+        ". Last check of 192.0.2.1: connection refused"
     )
     assert earlier.sentence.startswith(f"192.0.2.2 in {WWW} failed but is still in DNS")
     assert [row for row in world.status.attention if row.part_of is None] == [later]
@@ -274,7 +288,10 @@ def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
     world.wait(OUTAGE_GAP_S + 5)
     die(world, "192.0.2.1")
     later, earlier = outages(world)
-    assert later.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT}"
+    assert (
+        later.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT}"
+        ". Last check of 192.0.2.1: connection refused"
+    )
     assert earlier.part_of is None
     assert "down" not in earlier.sentence
 

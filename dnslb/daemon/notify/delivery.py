@@ -17,10 +17,13 @@ from typing import NamedTuple
 import httpx
 import trio
 
+from dnslb.api.alert_groups import grouped, shown_subject
+from dnslb.api.alert_titles import alert_label
 from dnslb.api.codec import encode, to_time
 from dnslb.config.http_options import read_headers
 from dnslb.config.notify import NotifyConfig, is_url, with_login
-from dnslb.control.serializers import alert_message
+from dnslb.control.alert_facts import alert_message, linked_alert_message
+from dnslb.daemon.alert_labels import label_of
 from dnslb.daemon.logs import mask_secret
 from dnslb.daemon.notify.incidents import Notification
 from dnslb.decide.explanations import format_time, plural
@@ -194,6 +197,8 @@ def build_payload(message: Notification, instance_id: str, wall: float) -> dict[
         "state": message.state,
         "severity": incident.severity,
         "summary": incident.summary,
+        "title": message.headline.label,
+        "impact": message.impact,
         "text": _to_text(message),
         "instance_id": instance_id,
         "since": to_time(incident.since_wall),
@@ -210,10 +215,21 @@ def _to_text(message: Notification) -> str:
         label += f" and {plural(others, 'other alert')}" if others else ""
         began = format_time(message.incident.since_wall)
         return f"resolved: {label}; the incident began at {began}"
-    lines = []
-    for row in message.rows[:PROBLEMS_MAX]:
-        lines += [f"{row.severity}: {row.sentence}", f"  next: {row.next}"]
-    if (more := len(message.rows) - PROBLEMS_MAX) > 0:
+    labels = {(row.kind, row.subject): label_of(row) for row in message.rows}
+    shown = grouped(linked_alert_message(row, ()) for row in message.rows)
+    lines: list[str] = []
+    for row in shown[:PROBLEMS_MAX]:
+        label = labels[row["kind"], row["subject"]]
+        if "count" in row.get("group", {}):
+            label = alert_label(row["kind"], row["severity"], shown_subject(row))
+        impact = [f"  impact: {message.impact}"] if message.impact and not lines else []
+        lines += [
+            f"{row['severity']}: {label}",
+            *impact,
+            f"  {row['sentence']}",
+            f"  next: {row['next']}",
+        ]
+    if (more := len(shown) - PROBLEMS_MAX) > 0:
         lines.append(f"and {plural(more, 'more alert')}; see dnslbctl status")
     return "\n".join(lines)
 

@@ -21,6 +21,7 @@ from dnslb.model.notified_incidents import Incident
 from dnslb.model.status import (
     FAILOVER_BLOCKED,
     MORE,
+    NO_FACTS,
     OUTAGE,
     SEVERITIES,
     Severity,
@@ -102,6 +103,8 @@ class Notification:
     rows: tuple[StatusAlert, ...] = ()
     """The incident's firing alerts, most severe first; empty once it has resolved."""
     headline: Headline = _UNKNOWN_HEADLINE
+    impact: str = ""
+    """Whether clients are affected, as of sending."""
 
     @property
     def id(self) -> str:
@@ -133,8 +136,8 @@ class IncidentLog:
         # The incidents that have been notified. The caller must store them after each change: a
         # delivery, or an alert joining or leaving an incident.
         self.told = tuple(told)
-        # By incident id. Headlines are not stored, so a restart derives them from the alerts' keys.
-        self._headlines = {one.id: _stored_headline(one) for one in self.told if one.problems}
+        # By incident id. Older releases stored no title, so one is derived from the alerts' keys.
+        self._headlines = {one.id: _stored_headline(one) for one in self.told}
         self._resolve_not_before_mono = now.mono + START_S - GONE_S
         self._rows: Mapping[Key, StatusAlert] = {}
         self._pending_alerts: dict[Key, _PendingAlert] = {}
@@ -347,7 +350,10 @@ class IncidentLog:
                 severity = self._rows[key].severity
                 problems[key] = worst_severity((severity, problems.get(key, severity)))
         lasting = (self._rows[key] for key in problems if key in self._rows)
-        ranked = sorted(lasting, key=lambda row: (SEVERITIES.index(row.severity), row.since_wall))
+        ranked = sorted(
+            lasting,
+            key=lambda row: (SEVERITIES.index(row.severity), row.since_wall, row.subject == MORE),
+        )
         # The entries for the effects of one outage all carry the same outage alert, so list that
         # alert only once.
         told: dict[Key, StatusAlert] = {}
@@ -355,7 +361,8 @@ class IncidentLog:
             told.setdefault((row.kind, row.subject), row)
         rows = tuple(told.values())
         since_wall = min(row.since_wall for row in rows)
-        others = len(rows) + sum(key not in self._rows for key in problems) - 1
+        others = sum(max((row.facts or NO_FACTS).omitted, 1) for row in rows) - 1
+        others += sum(key not in self._rows for key in problems)
         more = f" (and {plural(others, 'other alert')})" if others else ""
         incident = Incident(
             before.id if before else _new_id(rows[0], now),
@@ -363,17 +370,22 @@ class IncidentLog:
             min(since_wall, before.since_wall) if before else since_wall,
             rows[0].sentence + more,
             _collapse_into_summaries(problems),
+            label_of(rows[0]),
         )
-        return Notification(incident, "firing", rows, Headline(label_of(rows[0]), others))
+        return Notification(incident, "firing", rows, Headline(incident.title, others))
 
 
 def _stored_headline(incident: Incident) -> Headline:
     """Return the headline of an incident that was notified before a restart or leader change."""
+    if not incident.problems:
+        return Headline(incident.title) if incident.title else _UNKNOWN_HEADLINE
     kind, subject, severity = min(incident.problems, key=lambda one: SEVERITIES.index(one[2]))
     # A held change is stored under its RRset, not its id.
     is_rrset = has_change_id(kind) and subject != MORE
     shown = subject if is_rrset else display_subject(kind, subject)
-    return Headline(alert_label(kind, severity, shown), len(incident.problems) - 1)
+    return Headline(
+        incident.title or alert_label(kind, severity, shown), len(incident.problems) - 1
+    )
 
 
 def _notified_severity(known: Mapping[Key, Severity], key: Key) -> Severity | None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import random
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol
 
 import trio
@@ -17,6 +18,7 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.config.notify import NotifyConfig
+from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.incidents import IncidentLog, Notification, problems_in
 from dnslb.election.interfaces import EventRecorder
@@ -169,6 +171,9 @@ class AlertNotifier:
         incidents, message = min(
             waiting, key=lambda pair: (pair[1].state != "firing", pair[0] is self._failed_last)
         )
+        if message.state == "firing":
+            impact = served_dns_message(self._status.value)["impact"]
+            message = replace(message, impact=impact["sentence"])
         refused = await deliver(message, self._clock.now().wall)
         if refused is None:
             self._failures, self._failed_last = 0, None

@@ -285,7 +285,7 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
         return ()
     counts = (view.living, view.total, view.state)
     dns = (view.published, view.desired, view.rule, view.unserved, view.families_lost)
-    return (view.deaths, *counts, view.deaths and dns)
+    return (view.deaths, *counts, view.deaths and (*dns, view.failure, view.overridden_up))
 
 
 def _dns_status(

@@ -17,6 +17,8 @@ from dnslb.decide.alerts.outage import (
 )
 from dnslb.decide.alerts.wording import published_suffix
 from dnslb.model.decision_settings import Settings
+from dnslb.model.operator_commands import Cordon
+from dnslb.model.site_names import to_subject
 from dnslb.model.status import (
     NO_FACTS,
     OUTAGE,
@@ -74,8 +76,29 @@ def build_outage_alert(
         halved = [name for name in halved if views[name].families_lost == lost]
         sentence += f"{link} no healthy {lost[0]} address for {_list_names(halved)}"
     next_step, facts = _next_step(outage, waiting)
+    # These outages are notified, so their text must be enough to act on.
+    urgent = [views[name] for name in _shown_names(outage.down or waiting.held)]
+    if urgent and urgent[0].failure:
+        sentence += f". Last check of {urgent[0].failure}"
+    if spare := next((view for view in urgent if view.overridden_up), None):
+        note, step = _describe_overridden(spare, settings)
+        sentence += f". {note}"
+        next_step = f"{next_step}; {step}" if waiting.ids else f"{step}; otherwise {next_step}"
     facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *_shown_names(halved)])))
     return StatusAlert.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
+
+
+def _describe_overridden(view: LoadBalancerView, settings: Settings) -> tuple[str, str]:
+    """Name a healthy address that an override keeps out of DNS, and the step that restores it."""
+    address, override = view.overridden_up[0]
+    address, name = address.removesuffix("."), settings.unambiguous_name(view.name)
+    note = f"{address} is healthy, but {explanations.describe_override(override)}"
+    command = (
+        f"dnslbctl clear {to_subject(override.site) if override.site else address} --lb {name}"
+    )
+    if isinstance(override, Cordon):
+        command = f"kubectl uncordon {override.node}"
+    return note, f"if it can serve clients, run {command}"
 
 
 @dataclass(frozen=True, slots=True)

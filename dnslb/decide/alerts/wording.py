@@ -307,7 +307,7 @@ def overflow_alert(last: StatusAlert, more: int) -> StatusAlert:
         step = "run dnslbctl changes to list them all"
     elif entry.topic == "health":
         step = "run dnslbctl endpoints --sort state to list them all"
-    facts = AlertFacts(causes=last.facts.causes if last.facts else ())
+    facts = AlertFacts(causes=last.facts.causes if last.facts else (), omitted=more)
     return last._replace(subject=MORE, sentence=text, next=step, part_of=None, facts=facts)
 
 
@@ -329,7 +329,7 @@ def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> l
     returning: dict[str, set[str]] = {}
     for question in questions:
         id_, change = question.id, question.change
-        facts = AlertFacts(held=(id_,))
+        facts = AlertFacts(held=(id_,), shown_subject=question.lb)
         if question.dropped_by is not None:
             text = (
                 f"{question.dropped_by} rejected change {id_} to {change.key}, which would have "

@@ -1,0 +1,123 @@
+"""Says whether clients are affected, once for `status`, the console and notifications. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from dnslb.api import messages
+from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.decide.explanations import join_limited, plural
+from dnslb.model.health import DOWN
+from dnslb.model.status import LoadBalancerView, Status
+
+_SHOWN_MAX = 3
+
+
+def client_impact(status: Status, dead: messages.DeadInDns) -> messages.Impact:
+    """Return the impact on clients; ``dead`` has the failed addresses that DNS returns."""
+    if certain := [*_certain_effects(status, dead)]:
+        return {"level": "affected", "sentence": f"clients are affected: {'; '.join(certain)}"}
+    if possible := next(_possible_effects(status), None):
+        return {"level": "possible", "sentence": f"clients may be affected: {possible}"}
+    text = "none known: no failed address is in DNS"
+    if any(
+        row.severity != "info" and entry_of(row.kind).stops_failover for row in status.attention
+    ):
+        text += ", but a server that fails now may not be withdrawn"
+    return {"level": "none", "sentence": text}
+
+
+def _names(names: Sequence[str], one: str, several: str) -> str:
+    return f"{join_limited(sorted(names), _SHOWN_MAX)} {one if len(names) == 1 else several}"
+
+
+def _subjects(status: Status, kind: Kind) -> list[str]:
+    return [row.subject for row in status.attention if row.kind == kind]
+
+
+def _certain_effects(status: Status, dead: messages.DeadInDns) -> Iterator[str]:
+    views = status.loadbalancers
+    if down := [name for name, view in views.items() if view.state == "down"]:
+        yield f"{_names(down, 'has', 'have')} no healthy server in DNS"
+    if partly := [one for one in dead["of"] if views[one["name"]].state != "down"]:
+        name, addresses = partly[0]["name"], partly[0]["addresses"]
+        what = "address" if len(addresses) == 1 else "addresses"
+        text = f"some clients of {name} get the failed {what} {join_limited(addresses, _SHOWN_MAX)}"
+        more = dead["names"] - len(dead["of"]) + len(partly) - 1
+        yield (
+            f"{text}, and DNS has failed addresses for {plural(more, 'more name')}"
+            if more
+            else text
+        )
+    if zones := _subjects(status, Kind.SIGNATURES_ENDED):
+        yield f"validating resolvers cannot resolve {join_limited(zones, _SHOWN_MAX)}"
+
+
+def _possible_effects(status: Status) -> Iterator[str]:
+    """Yield the reasons why dnslb cannot rule out an impact, the most serious first."""
+    views = status.loadbalancers.values()
+    if silent := [zone.name for zone in status.zones.values() if zone.silent]:
+        yield f"no name server of {join_limited(silent, _SHOWN_MAX)} responds to dnslb"
+    if _subjects(status, Kind.SERVER_SILENT):
+        yield "the DNS server does not respond to dnslb, and may not be answering clients either"
+    if unknown := [view for view in views if view.state == "unknown" and not view.unserved]:
+        names = join_limited(sorted(view.name for view in unknown), _SHOWN_MAX)
+        yield f"the health of {names} is unknown{_minority_view(status, unknown)}"
+    if unserved := [view.name for view in views if view.unserved]:
+        yield f"DNS does not serve dnslb's records for {join_limited(unserved, _SHOWN_MAX)}"
+    if not _subjects(status, Kind.NO_PROVIDER):
+        yield from _doubts_about_records(status)
+    if lost := [view for view in views if view.families_lost]:
+        yield f"{lost[0].name} has no healthy {lost[0].families_lost[0]} address"
+    for row in status.attention:
+        if row.severity != "info" and entry_of(row.kind).may_affect_clients:
+            yield entry_of(row.kind).title
+
+
+def _doubts_about_records(status: Status) -> Iterator[str]:
+    views = status.loadbalancers.values()
+    if empty := {view.name for view in views if view.published == ()}:
+        held = _subjects(status, Kind.HELD_WILDCARD)
+        covered = {one.key.name for one in status.changes if held and one.id in held}
+        if bare := [*(empty - covered)]:
+            yield (
+                _names(bare, "has no addresses of its own", "have no addresses of their own")
+                + " in DNS"
+            )
+        yield f"{_names([*covered], 'is', 'are')} still answered by a wildcard"
+    for view in views:
+        unwanted = view.published != view.desired and {*(view.published or ())} - {*view.desired}
+        if unwanted and (other := unwanted.difference(e.endpoint.address for e in view.endpoints)):
+            yield f"{view.name} points to {join_limited([min(other)])}, which is not health-checked"
+    if unread := sum(view.published is None for view in views):
+        yield f"the records of {plural(unread, 'name')} have not been read"
+
+
+def _minority_view(status: Status, unknown: Sequence[LoadBalancerView]) -> str:
+    """Describe what the reporting agents see, if they are too few for a majority."""
+    fresh = [agent for agent in status.agents if agent.fresh]
+    if not fresh or 2 * len(fresh) > len(status.agents):
+        return ""
+    who = f"; without a majority, {_names([agent.name for agent in fresh], 'sees', 'see')}"
+    if not any(DOWN in agent.votes for agent in fresh):
+        return f"{who} no failed check"
+    failed = (
+        f"{one.endpoint.address.removesuffix('.')} "
+        f"({'in' if one.published else 'not in'} DNS for {view.name})"
+        for view in unknown
+        for one in view.endpoints
+        if one.verdict.downs
+    )
+    shown = [*islice(dict.fromkeys(islice(failed, 100)), _SHOWN_MAX + 1)]
+    more = " and more" if len(shown) > _SHOWN_MAX else ""
+    return f"{who} failed checks of {', '.join(shown[:_SHOWN_MAX])}{more}" if shown else ""
+
+
+def flapping_message(status: Status) -> messages.Flapping | None:
+    """Count the flapping addresses and name the worst, or return None if there is none."""
+    found = [(n, view.name, a) for view in status.loadbalancers.values() for a, n in view.flapping]
+    if not found:
+        return None
+    _, name, address = max(found)
+    return {"addresses": len(found), "name": name, "address": address}
