@@ -9,12 +9,14 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
+import os
 import signal
 import socket
 import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import partial
+from pathlib import Path
 
 import trio
 
@@ -29,6 +31,7 @@ from dnslb.config.value_parsing import is_world_readable, world_readable_warning
 from dnslb.errors import InvalidValue, LocalError, leaf_exceptions
 from dnslb.metrics.families import CheckCounters, Counters
 from dnslb.metrics.server import LIMITS, make_agent_handler
+from dnslb.model.http_failure_advice import client_certificate_expiry
 from dnslb.net.clock import Clock, wall_s
 from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.http.server import HttpServer
@@ -37,11 +40,12 @@ from dnslb.net.listeners import bound_port, join_address, open_tcp
 from dnslb.net.log_queue import queued_stderr
 from dnslb.net.sdnotify import SystemdNotifier
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.http import DAY_S, TrustStore
 from dnslb.sources.prober.prober import Prober
 
 REPORT_MAX_AGE_S = 45.0
 """The default age at which both the Go dnslb and this one stop counting a report."""
+EXPIRY_LOOK_S = 60.0
 
 log = logging.getLogger(__name__)
 
@@ -99,7 +103,11 @@ async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -
         return UpstreamSession(upstream, interval_s=options.interval_s)
 
     to_all = options.mode == "all"
-    prober = Prober(options.name, clock=clock, trust=trust, tell_late=_LateChecks().note)
+    from_systemd = os.environ.get("STATE_DIRECTORY")
+    state_dir = options.state_dir or (Path(from_systemd) if from_systemd else None)
+    prober = Prober(
+        options.name, clock=clock, trust=trust, tell_late=_LateChecks().note, state_dir=state_dir
+    )
     agent = HealthAgent(
         [] if to_all else [link(url) for url in options.upstreams],
         prober,
@@ -117,6 +125,7 @@ async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -
             if options.metrics is not None:
                 await nursery.start(_serve_metrics, options.metrics, prober)
             nursery.start_soon(agent.run)
+            nursery.start_soon(warn_of_expiry, prober)
             log.info("agent %s started", options.name)
             # Readiness does not depend on reaching an upstream; the agent keeps retrying by itself.
             await notifier.ready_with_retry(agent.status_line())
@@ -126,6 +135,14 @@ async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -
                 notifier.stopping("stopping")
                 nursery.cancel_scope.cancel()
                 break
+
+
+async def warn_of_expiry(prober: Prober) -> None:
+    """Log a daily warning while the checks' client certificate expires soon or has expired."""
+    while True:
+        for path, ends_wall in (expiring := prober.expiring_client_certificates).items():
+            log.warning("%s", client_certificate_expiry(path, ends_wall))
+        await trio.sleep(DAY_S if expiring else EXPIRY_LOOK_S)
 
 
 async def _serve_metrics(

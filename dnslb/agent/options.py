@@ -5,6 +5,7 @@ The agent has no configuration file and takes no options from environment variab
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -114,6 +115,13 @@ class Options:
         "client certificate to present in health checks, for load balancers that set client-crt",
     )
     client_key: Flag[Path | None] = Flag("client-key", FILE, None, "private key for --client-crt")
+    state_dir: Flag[Path | None] = Flag(
+        "state-dir",
+        PATH,
+        None,
+        "directory in which to remember which servers have responded to service checks (default: "
+        "$STATE_DIRECTORY, or none)",
+    )
     interval_s: Flag[float] = Flag(
         "interval",
         _seconds(0.1, 3600),
@@ -195,5 +203,7 @@ def read_options(arguments: Sequence[str], host_name: str, findings: ProblemColl
     for flag, what in _FILES:
         if reports_missing and not values.is_given(flag):
             findings.error("", f"missing {what}: expected --{flag.name} FILE")
+    if (state_dir := values[Options.state_dir]) is not None and not os.path.isdir(state_dir):
+        findings.error("", f"--state-dir: {str(state_dir)!r} is not a directory")
     urls = values[Options.upstreams]
     return values.make(Options, upstreams=tuple(dict.fromkeys(urls)))

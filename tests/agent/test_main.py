@@ -10,12 +10,13 @@ import subprocess
 import sys
 import urllib.request
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trio
 
 from dnslb import __version__
-from dnslb.agent.main import run
+from dnslb.agent.main import run, warn_of_expiry
 from dnslb.net.tls import TlsFiles
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
@@ -147,3 +148,18 @@ def fetch(url: str) -> list[str]:
 async def read(stream: trio.abc.ReceiveStream) -> bytes:
     parts = [part async for part in stream]
     return b"".join(parts)
+
+
+def test_missing_state_directory_is_reported(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["--state-dir", str(tmp_path / "gone")]) == 1
+    assert f"--state-dir: '{tmp_path}/gone' is not a directory" in capsys.readouterr().err
+
+
+async def test_expiring_client_certificate_is_logged_daily(
+    caplog: pytest.LogCaptureFixture, autojump_clock: object
+) -> None:
+    with trio.move_on_after(1.5 * 86_400):
+        await warn_of_expiry(Mock(expiring_client_certificates={"/a.pem": 0.0}))
+    assert caplog.text.count("/a.pem has the expiry date 1970-01-01") == 2

@@ -10,6 +10,7 @@ import pytest
 import trio
 import trustme
 
+from dnslb.model.auto_checks import PAGE
 from dnslb.model.health import DOWN, Report
 from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.monitor import Monitor
@@ -22,7 +23,8 @@ from dnslb.sources.prober.checks.http_codec import NOT_HTTP
 from dnslb.sources.prober.checks.http_diagnosis import excerpt_of
 from dnslb.sources.prober.prober import Prober
 from tests.patience import PATIENCE_S
-from tests.sources import endpoints
+from tests.sources import both_ways, endpoints
+from tests.sources.test_protocol_mismatch import SETTINGS
 
 NAMES = ("*.example.org", "www.example.org", "192.0.2.1")
 TLS = b"\x16"
@@ -206,3 +208,31 @@ def test_excerpt_has_only_the_visible_text(page: bytes, excerpt: str) -> None:
 def test_excerpt_of_unclosed_markup_takes_linear_time(unclosed: bytes) -> None:
     """With quadratic work, a page of this size would run into the test's timeout."""
     assert excerpt_of(b"down " + unclosed * 1_000_000).startswith("down")
+
+
+@pytest.mark.parametrize("expect", [(200, 299), PAGE], ids=["explicit", "auto-detected"])
+@pytest.mark.parametrize("body", ["ready", "regex:ready"])
+async def test_body_mismatch_shows_the_response_after_a_redirect(
+    expect: tuple[int, ...], body: str
+) -> None:
+    moved = b"HTTP/1.1 302 Found\r\nLocation: /new\r\n\r\n"
+    serve = serving(
+        lambda path, _: answer("200 OK", "<b>starting</b>") if path == "/new" else moved
+    )
+    async with endpoints.serving(serve) as port:
+        options = HttpOptions(body=body)
+        monitor = Monitor("http", "127.0.0.1", port, "/", timeout_s=30, expect=expect, http=options)
+        why = (await both_ways.check_without_task(monitor)).reason
+        assert http_diagnosis.is_worth_diagnosing(monitor, why, has_lived=True)
+        said = await http_diagnosis.diagnose(monitor, NAMES, TrustStore(), why, has_lived=True)
+    assert said == '; received "starting"'
+
+
+async def test_http2_server_is_named_as_the_cause() -> None:
+    async with endpoints.serving(endpoints.answering(SETTINGS)) as port:
+        monitor = Monitor("http", "127.0.0.1", port, timeout_s=30)
+        said = await http_diagnosis.diagnose(
+            monitor, NAMES, TrustStore(), NOT_HTTP.reason, has_lived=False
+        )
+    assert "speaks only HTTP/2" in str(said)
+    assert str(said).endswith("or an exec check")

@@ -7,6 +7,7 @@ per failure, in the background.
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import replace
@@ -19,16 +20,14 @@ from dnslb.model.check_failure_reason import Reason
 from dnslb.model.http_failure_advice import cause_advice
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
+from dnslb.model.sanitize_text import excerpt
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.http_codec import HUNG_UP, NOT_HTTP
-from dnslb.sources.prober.checks.proxy_protocol_detection import (
-    EXPECTS_PROXY,
-    expects_proxy_protocol,
-)
-from dnslb.sources.prober.result import CheckFailed
+from dnslb.sources.prober.checks.protocol_mismatch import find_mismatch
+from dnslb.sources.prober.request_pacer import GAP_S
+from dnslb.sources.prober.result import CheckFailed, CheckResult
 
-WORDS_LENGTH_MAX = 80
 # An unclosed element or comment extends to the end of the page, as in a browser. If it failed to
 # match instead, the search would restart at each later "<" and take quadratic time.
 _MARKUP = re.compile(
@@ -43,7 +42,6 @@ _CERTIFICATE_FIXES = {
     http.WRONG_ADDRESS: _SET_SERVER_NAME,
     Reason("certificate-name"): _SET_SERVER_NAME,
 }
-_MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
 
 
 def is_worth_diagnosing(monitor: Monitor, why: Reason, *, has_lived: bool) -> bool:
@@ -52,15 +50,20 @@ def is_worth_diagnosing(monitor: Monitor, why: Reason, *, has_lived: bool) -> bo
     Most failures of auto-detected checks are skipped, because auto-detection has its own
     explanations.
     """
-    return not is_page_check(monitor) or (why == HUNG_UP.reason and not has_lived)
+    if not is_page_check(monitor) or http.is_body_mismatch(monitor, why):
+        return True
+    return why in (HUNG_UP.reason, NOT_HTTP.reason) and not has_lived
 
 
 async def diagnose(
     monitor: Monitor, names: Collection[str], trust: TrustStore, why: Reason, *, has_lived: bool
 ) -> str | Reason:
     """Return a reason that replaces ``why`` if the cause is found, or else text to append to it."""
-    if why == HUNG_UP.reason and not has_lived and await expects_proxy_protocol(monitor):
-        return EXPECTS_PROXY._replace(detail=_advice(monitor, EXPECTS_PROXY))
+    if not has_lived and (cause := await find_mismatch(monitor, trust, why)):
+        return cause._replace(detail=_advice(monitor, cause))
+    if http.is_body_mismatch(monitor, why) and is_page_check(monitor):
+        words = await _body_excerpt(monitor, trust, names)
+        return f'; received "{words}"' if words else ""
     if is_page_check(monitor):
         return ""
     return _advice(monitor, why) or await explain(monitor, names, trust, why, has_lived=has_lived)
@@ -85,6 +88,8 @@ async def explain(
         asked = f" for the default path {DEFAULT_PATH}"
     if not has_lived and http.expression_of(monitor) is None:
         for attempt, settings in _attempts(monitor, names):
+            if why.may_be_rate_limit:
+                await trio.sleep(GAP_S)
             with trio.move_on_after(monitor.timeout_s):
                 if (await http.check(attempt, trust, names)).healthy:
                     return f"{asked}; the check passes with {' and '.join(settings)}"
@@ -96,11 +101,8 @@ async def explain(
         return f"{asked}; the server rejects the configured user and password"
     if why == _UNAUTHORIZED and not has_lived:
         return f"{asked}; set user and password, or add 401 to expect"
-    words = ""
-    # The excerpt comes from the first response, which is not the bad one after a redirect.
-    if not (why.redirected_to or why.leads_to or why == http.TOO_MANY_REDIRECTS.reason):
-        with trio.move_on_after(monitor.timeout_s):
-            words = await _body_excerpt(monitor, trust)
+    is_redirect = why.leads_to or why == http.TOO_MANY_REDIRECTS.reason
+    words = "" if is_redirect else await _body_excerpt(monitor, trust, names)
     if not words:
         return asked
     if why.kind == "status":
@@ -145,22 +147,25 @@ def _is_host(name: str) -> bool:
     return False
 
 
-async def _body_excerpt(monitor: Monitor, trust: TrustStore) -> str:
-    """Return the start of the response body as plain text; "" if it might contain a secret."""
+async def _body_excerpt(monitor: Monitor, trust: TrustStore, names: Collection[str]) -> str:
+    """Return the start of the body that the check gets after redirects; see `excerpt_of`."""
     options = monitor.http or HttpOptions()
     if options.headers or options.method == "HEAD":
         return ""  # some servers echo rejected credentials
-    any_answer = replace(monitor, expect=(200, 599), http=replace(options, body="any"))
-    try:
-        answer = await http.send_request(any_answer, http.first_target(monitor), trust, None)
-    except CheckFailed:
-        return ""
-    return excerpt_of(answer.body)
+    # Read the body of every response except a redirect that the check would follow.
+    expect = (200, 299, 400, 599, *monitor.expect)
+    any_answer = replace(monitor, expect=expect, http=replace(options, body="any"))
+    place = http.first_target(monitor)
+    with contextlib.suppress(CheckFailed), trio.move_on_after(monitor.timeout_s):
+        for _ in range(http.REQUESTS_MAX):
+            answer = await http.send_request(any_answer, place, trust, None)
+            outcome = http.evaluate_response(any_answer, place, answer, names)
+            if isinstance(outcome, CheckResult):
+                return excerpt_of(answer.body)
+            place = outcome
+    return ""
 
 
 def excerpt_of(page: bytes) -> str:
     """Return the start of a page as plain text; "" if it might contain a secret."""
-    text = " ".join(_MARKUP.sub(b" ", page).decode(errors="replace").split())
-    if _MAY_BE_SECRET.search(text[: 2 * WORDS_LENGTH_MAX]):
-        return ""
-    return text if len(text) <= WORDS_LENGTH_MAX else text[: WORDS_LENGTH_MAX - 1] + "…"
+    return excerpt(" ".join(_MARKUP.sub(b" ", page).decode(errors="replace").split()))
