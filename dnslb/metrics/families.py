@@ -22,6 +22,7 @@ from dnslb.model.cluster import ClusterView
 from dnslb.model.current_time import Now
 from dnslb.model.health import VOTE_WORDS
 from dnslb.model.status import (
+    FAILOVER_BLOCKED,
     OUTAGE,
     SEVERITIES,
     AgentView,
@@ -582,6 +583,20 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
             (row.severity for row in s.status.attention if row.kind == OUTAGE), SEVERITIES
         ),
         by=("severity",),
+    ),
+    _gauge(
+        "dnslb_failover_blocked",
+        "Names whose failover is overdue or whose health is unknown (up to 101), by whether "
+        "another critical alert explains why.",
+        lambda s: _count(
+            (
+                "true" if row.part_of else "false"
+                for row in s.status.attention
+                if row.kind == FAILOVER_BLOCKED
+            ),
+            ("true", "false"),
+        ),
+        by=("explained",),
     ),
     _gauge(
         "dnslb_gate_closed",

@@ -267,6 +267,26 @@ tests:
         eval_time: 10m
         exp_samples: []
 
+  - name: a blocked failover pages at once, unless another alert explains it
+    interval: 1m
+    input_series:
+      - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x10"}
+      - {series: 'dnslb_lease_held{job="a", instance="a1"}', values: "1x10"}
+      - {series: 'dnslb_failover_blocked{job="a", instance="a1", explained="false"}', values: "2x10"}
+      - {series: 'dnslb_attention_rows{job="a", instance="a1", kind="failover-blocked", severity="critical"}', values: "2x10"}
+      - {series: 'dnslb_lease_held{job="b", instance="b1"}', values: "1x10"}
+      - {series: 'dnslb_failover_blocked{job="b", instance="b1", explained="false"}', values: "0x10"}
+      - {series: 'dnslb_failover_blocked{job="b", instance="b1", explained="true"}', values: "1x10"}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 0m
+        exp_samples:
+          - {labels: '{alertname="DnslbFailoverBlocked", job="a"}', value: 1}
+      - expr: count(ALERTS)
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
   - name: half of all endpoints fail, and an isolated follower reports more
     interval: 1m
     input_series:

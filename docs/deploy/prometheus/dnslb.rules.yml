@@ -83,12 +83,23 @@ groups:
             endpoints are not withdrawn.
           runbook: Run `dnslbctl status` to see which agents have not reported, and check them.
 
+      # dnslb has already waited, and another rule fires if a critical alert explains the cause.
+      - alert: DnslbFailoverBlocked
+        expr: >-
+          max by (job) (dnslb_failover_blocked{explained="false"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} names of {{ $labels.job }} cannot fail over"
+          description: A failed address is still in DNS, or the health of a whole name is unknown.
+          runbook: Run `dnslbctl status` to see the addresses, the obstacle and the next step.
+
       # Excludes the kinds that have their own rule below.
       - alert: DnslbNeedsSomebody
         expr: >-
           sum by (job) (
           dnslb_attention_rows{severity="critical",
-          kind!~"all-down|held-withdrawal|no-quorum-of-agents|server-silent|zone-.*|frozen"}
+          kind!~"all-down|held-withdrawal|no-quorum-of-agents|server-silent|zone-.*|frozen|failover-blocked"}
           and on (job, instance) dnslb_lease_held == 1) > 0
         for: 1m
         labels: {severity: critical}
