@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from typing import Protocol, TypeVar
 
+from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.errors import ProviderError
 from dnslb.model.availability import Timelines
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView
@@ -139,7 +140,7 @@ class Alerts(Protocol):
     def put(
         self,
         severity: Severity,
-        kind: str,
+        kind: Kind | PeerKind,
         subject: str,
         sentence: str,
         next_step: str,
@@ -147,7 +148,7 @@ class Alerts(Protocol):
     ) -> None:
         """Raise an alert, or update the text of an active one without resetting its start time."""
 
-    def clear(self, kind: str, subject: str | None = None) -> None:
+    def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
         """Clear all alerts of ``kind``, or only the one for ``subject`` if that is given."""
 
 

@@ -95,7 +95,7 @@ BREACHES = [
     ("layers", "dnslb/sources/bad.py", "from dnslb import decide"),
     ("layers", "dnslb/providers/bad.py", "def late():\n    import dnslb.verify"),
     ("layers", "dnslb/verify/bad.py", "from dnslb.decide import events"),
-    ("layers", "dnslb/model/bad.py", "import dnslb.api"),
+    ("layers", "dnslb/model/bad.py", "import dnslb.ports"),
     ("layers", "dnslb/agent/bad.py", "import dnslb.daemon"),
     ("layers", "dnslb/newroom.py", ""),
     ("pure", "dnslb/errors/bad.py", "import os.path"),

@@ -7,7 +7,7 @@ reference page with ``python -m tests.api.test_alert_kinds``.
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Any, Self
+from typing import Any, NewType, Self
 
 from dnslb.api.alert_entry import Entry, Severity
 
@@ -453,6 +453,9 @@ class Kind(StrEnum):
         SERIAL_NOT_RAISED), stops_failover=True)
     # fmt: on
 
+
+PeerKind = NewType("PeerKind", str)
+"""The kind of an alert that another member sent, which this release may not know."""
 
 _ENTRIES = {kind.value: kind.entry for kind in Kind}
 

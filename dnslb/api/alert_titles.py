@@ -43,9 +43,9 @@ def display_subject(kind: str, subject: str, server: str = "") -> str:
     ``server`` is the address of the DNS server that the alert is about, if any. An outage has no
     subject here, because it is stored under only one of its addresses; see `outage_subject`.
     """
-    if kind in (Kind.OUTAGE, "raft-no-leader", subject):
+    if kind in (Kind.OUTAGE, Kind.RAFT_NO_LEADER, subject):
         return ""
-    if kind == "server-silent" and server:
+    if kind == Kind.SERVER_SILENT and server:
         return server
     if subject == MORE:
         return "further alerts"
@@ -54,7 +54,7 @@ def display_subject(kind: str, subject: str, server: str = "") -> str:
     # With several providers, the subject ends with the provider's name in parentheses.
     shown, _, suffix = subject.removesuffix(")").partition(" (")
     if not suffix:
-        shown = subject.removeprefix("-") if kind == "config-restart" else subject
+        shown = subject.removeprefix("-") if kind == Kind.CONFIG_RESTART else subject
     if shown in _PLACEHOLDER_SUBJECTS:
         return suffix and f"provider {suffix}"
     if suffix == MORE:

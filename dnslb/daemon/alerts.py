@@ -11,7 +11,7 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.api.alert_kinds import Kind, PeerKind, entry_of
 from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.model.status import (
     NO_FACTS,
@@ -48,7 +48,7 @@ class ActiveAlerts:
     def put(
         self,
         severity: Severity,
-        kind: str,
+        kind: Kind | PeerKind,
         subject: str,
         sentence: str,
         next_step: str,
@@ -61,7 +61,7 @@ class ActiveAlerts:
             self._rows = {**self._rows, (kind, subject): row}
             self._changed()
 
-    def clear(self, kind: str, subject: str | None = None) -> None:
+    def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
         stay = {
             key: row
             for key, row in self._rows.items()
@@ -111,12 +111,12 @@ class ProviderAlerts:
     def __init__(self, alerts: Alerts, provider: str) -> None:
         self._alerts = alerts
         self._provider = provider
-        self._firing_keys: set[tuple[str, str]] = set()
+        self._firing_keys: set[tuple[Kind | PeerKind, str]] = set()
 
     def put(
         self,
         severity: Severity,
-        kind: str,
+        kind: Kind | PeerKind,
         subject: str,
         sentence: str,
         next_step: str,
@@ -125,7 +125,7 @@ class ProviderAlerts:
         self._firing_keys.add((kind, subject))
         self._alerts.put(severity, kind, self._named(subject), sentence, next_step, facts)
 
-    def clear(self, kind: str, subject: str | None = None) -> None:
+    def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
         for one in [
             one for one in self._firing_keys if one[0] == kind and subject in (None, one[1])
         ]:

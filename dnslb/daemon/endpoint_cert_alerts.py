@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.explanations import join_limited
 from dnslb.model.health import Report
 from dnslb.model.http_failure_advice import client_certificate_expiry
 from dnslb.ports import Alerts
 
-EXPIRES = "certificate-expires"
+EXPIRES = Kind.CERTIFICATE_EXPIRES
 ROWS_MAX = 20
 _NEXT_STEP = "renew the certificate, reload the server, and check why automatic renewal did not run"
 

@@ -9,6 +9,7 @@ from itertools import islice
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.endpoint_cert_alerts import ExpiringCertificates
@@ -25,7 +26,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts, Deliver, MonitorListStore, Source
 
-CHECKS_LATE = "checks-late"
+CHECKS_LATE = Kind.CHECKS_LATE
 LOOK_S_MAX = 5.0
 TOLD_S = 0.1
 """How long to wait for the other agents' reports after asking them to recheck an endpoint."""

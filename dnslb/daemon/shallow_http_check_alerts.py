@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.explanations import join_limited
 from dnslb.model.auto_checks import is_options_check
 from dnslb.model.health import UP, Report
@@ -13,12 +14,15 @@ from dnslb.model.response_origin import OriginNote
 from dnslb.model.response_origin_advice import checked_url, describe_origin, origin_advice
 from dnslb.ports import Alerts
 
-_WARNINGS: Mapping[OriginNote, str] = {"stale": "response-stale", "became-file": "response-static"}
+_WARNINGS: Mapping[OriginNote, Kind] = {
+    "stale": Kind.RESPONSE_STALE,
+    "became-file": Kind.RESPONSE_STATIC,
+}
 """The alert kinds for responses that suggest that the application is already down."""
-_NOTICES: Mapping[OriginNote, str] = {
-    "cache": "check-cached",
-    "file": "check-static",
-    "proxy": "check-proxy",
+_NOTICES: Mapping[OriginNote, Kind] = {
+    "cache": Kind.CHECK_CACHED,
+    "file": Kind.CHECK_STATIC,
+    "proxy": Kind.CHECK_PROXY,
 }
 """The alert kinds for checks that would miss a failure. A static site is fine, so they are info."""
 _SUBJECT = "health checks"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.decide.explanations import join_limited
 from dnslb.model.check_failure_reason import ReasonKind
 from dnslb.model.health import UP, Report
@@ -77,6 +78,6 @@ class ServiceCheckNotices:
                 if kind == "service-error":
                     urls = [url for url in urls if errors[url] == errors[urls[0]]]
                 text = sentence.format(endpoints=join_limited(urls, 3), error=errors[urls[0]])
-                self._alerts.put("info", kind, "health checks", text, step)
+                self._alerts.put("info", Kind(kind), "health checks", text, step)
             else:
-                self._alerts.clear(kind)
+                self._alerts.clear(Kind(kind))

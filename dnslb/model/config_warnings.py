@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator
 from typing import NamedTuple
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.model.loadbalancer import ANY_ADDRESS, LoadBalancer
 
 LOCAL_ONLY_ADDRESSES = frozenset({"127.0.0.1", "127.0.1.1", "::1", "0.0.0.0", "::"})
@@ -17,7 +18,7 @@ Any other loopback address is assumed to be published on purpose.
 class ConfigWarning(NamedTuple):
     """A warning about the configuration, with advice on how to fix it."""
 
-    kind: str
+    kind: Kind
     """The kind of the alert in the status."""
     sentence: str
     mend: str
@@ -34,7 +35,7 @@ def find_config_warnings(
     """
     if address := next((one for one in addresses if one in LOCAL_ONLY_ADDRESSES), None):
         yield ConfigWarning(
-            "loopback-published",
+            Kind.LOOPBACK_PUBLISHED,
             f"{lb.name} is configured to publish {address}, which clients cannot reach",
             'write each endpoint as { monitor = "URL", address = "PUBLIC_IP" }',
         )
@@ -44,7 +45,7 @@ def find_config_warnings(
     if lb.role is not None and (unchecked := list(dict.fromkeys(lacking))):
         more = f" and {len(unchecked) - 1} more" if unchecked[1:] else ""
         yield ConfigWarning(
-            "role-unchecked",
+            Kind.ROLE_UNCHECKED,
             f'{lb.name} requires role = "{lb.role}", but no check verifies the role of '
             f"{unchecked[0]}{more}. Such an address is withdrawn if its check fails, but never "
             "added to DNS",
@@ -55,7 +56,7 @@ def find_config_warnings(
         published = [one.address for one in source.patterns if one.address != ANY_ADDRESS]
         if place in names and published:
             yield ConfigWarning(
-                "circular-check",
+                Kind.CIRCULAR_CHECK,
                 f"the health check of {published[0]} for {lb.name} may reach the wrong server, "
                 f"because it connects to {place}, whose DNS records dnslb itself changes",
                 f"set monitor to the server's own address instead of {place}",

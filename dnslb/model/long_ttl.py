@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.model.config_warnings import ConfigWarning
 from dnslb.model.loadbalancer import Policy
 
-LONG_TTL = "long-ttl"
+LONG_TTL = Kind.LONG_TTL
 """The kind of the alert about a long TTL."""
 TTL_S_MAX = 300
 """The longest TTL, in seconds, that raises no alert."""

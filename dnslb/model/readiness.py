@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.errors import ProviderError, ProviderRefusal
 
-RELOAD_UNTESTED = "reload-untested"
+RELOAD_UNTESTED = Kind.RELOAD_UNTESTED
 """The kind of the ``info`` alert for zone files whose reload is untested."""
 
 

@@ -13,6 +13,8 @@ from itertools import chain, compress, repeat
 from operator import is_not
 from typing import Literal, NamedTuple
 
+from dnslb.api.alert_entry import Severity as Severity  # noqa: PLC0414 - re-exported
+from dnslb.api.alert_kinds import Kind
 from dnslb.model.current_time import Now
 from dnslb.model.health import Report, Verdict, VerdictState
 from dnslb.model.lease import Lease
@@ -24,20 +26,19 @@ from dnslb.model.readiness import Blocker
 from dnslb.model.recent_votes import RecentVotes
 from dnslb.model.records import Cause, OldTtl, RRsetKey, ServerLag
 
-Severity = Literal["critical", "warning", "info"]
 SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
 """The alert severities, most severe first."""
-OUTAGE = "outage"
+OUTAGE = Kind.OUTAGE
 """The kind of the alert about endpoints that failed together."""
-DRIFT_RESTORED = "drift-restored"
+DRIFT_RESTORED = Kind.DRIFT_RESTORED
 """The kind of the alert about an external change of records that the leader has reverted."""
-NO_PROVIDER = "no-provider"
+NO_PROVIDER = Kind.NO_PROVIDER
 """The kind of the alert that no DNS provider is configured, so nothing is published."""
-NOT_READY = "not-ready"
+NOT_READY = Kind.NOT_READY
 """The kind of the alert that a failover of some DNS names would not succeed if it were
 needed now.
 """
-FAILOVER_BLOCKED = "failover-blocked"
+FAILOVER_BLOCKED = Kind.FAILOVER_BLOCKED
 """The kind of the watchdog's alert: a failover is overdue, or no failure would be noticed."""
 MORE = "more"
 """The subject of the summary alert that represents the unlisted alerts of its kind."""
@@ -104,7 +105,7 @@ class StatusAlert(NamedTuple):
     def new(
         cls,
         severity: Severity,
-        kind: str,
+        kind: Kind,
         subject: str,
         sentence: str,
         next_step: str,

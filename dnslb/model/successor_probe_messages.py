@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-PROVIDER_UNREACHABLE = "provider-unreachable"
+from dnslb.api.alert_kinds import Kind
+
+PROVIDER_UNREACHABLE = Kind.PROVIDER_UNREACHABLE
 """The kind of the alert raised by a member that has handed over leadership."""
 REPLY_S_MAX = 1.5
 """How long a member waits for its probes of the DNS providers before it replies to the leader.

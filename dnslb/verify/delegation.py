@@ -95,7 +95,7 @@ class DelegationChecker:
         self._query = ask
         self._name_servers = name_servers
         self._addresses = addresses
-        self._firing_alerts: set[tuple[str, str]] = set()
+        self._firing_alerts: set[tuple[Kind, str]] = set()
 
     async def run(self) -> None:
         """Check every zone periodically until cancelled."""
@@ -145,7 +145,7 @@ class DelegationChecker:
             f"re-sign {zone} on that server, or remove the DS record at the registrar",
         )
 
-    def _set_alert(self, kind: str, zone: str, sentence: str, step: str) -> None:
+    def _set_alert(self, kind: Kind, zone: str, sentence: str, step: str) -> None:
         if sentence:
             self._firing_alerts.add((kind, zone))
             self._alerts.put("warning", kind, zone, sentence, step)

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cache
 
+from dnslb.api.alert_kinds import entry_of
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import (
     Action,
@@ -208,6 +209,7 @@ class World:
                 assert status.monitors == self.checked, "the agents check another monitor list"
                 for row in status.attention:
                     check_commands(row.next)
+                    assert row.severity in entry_of(row.kind).severities
             case FindZones(names):
                 failure = Failure("temporary", self.fail_find) if self.fail_find else None
                 return [ZoneLookupEnded(n, failure or longest_zone(n, self.zones)) for n in names]

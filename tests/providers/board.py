@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dnslb.api.alert_kinds import entry_of
 from dnslb.model.status import NO_FACTS, AlertFacts
 
 
@@ -20,6 +21,7 @@ class Board:
         next_step: str,
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
+        assert severity in entry_of(kind).severities
         self.rows[kind, subject] = severity, sentence
 
     def clear(self, kind: str, subject: str | None = None) -> None:

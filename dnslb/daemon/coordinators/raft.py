@@ -10,6 +10,7 @@ from functools import partial
 import trio
 
 from dnslb import __version__
+from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.config.digests import digest_parts
 from dnslb.control.handlers import ControlHandlers
@@ -90,7 +91,7 @@ class RaftCoordinator(Coordinator):
             )
             daemon.alerts.put(
                 "warning",
-                "dry-run-voter",
+                Kind.DRY_RUN_VOTER,
                 config.instance_id,
                 f"{config.instance_id} is a Raft voter but does not vote during a dry run, so "
                 f"{harm}",

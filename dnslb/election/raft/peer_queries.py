@@ -14,6 +14,7 @@ import msgspec
 import trio
 from msgspec import Meta
 
+from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.election.raft.peer_messages import ALERT_FACTS, ALERTS_MAX, Alert
 from dnslb.errors import CommandRefused
 from dnslb.model.status import NO_FACTS, AlertFacts, Severity
@@ -57,7 +58,7 @@ class OwnAlerts:
     def put(
         self,
         severity: Severity,
-        kind: str,
+        kind: Kind | PeerKind,
         subject: str,
         sentence: str,
         next_step: str,
@@ -66,7 +67,7 @@ class OwnAlerts:
         self._alerts.put(severity, kind, subject, sentence, next_step, facts)
         self._rows[kind, subject] = Alert(severity, kind, subject, 0.0, sentence, next_step)
 
-    def clear(self, kind: str, subject: str | None = None) -> None:
+    def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
         self._alerts.clear(kind, subject)
         for key in [k for k in self._rows if k[0] == kind and subject in (None, k[1])]:
             del self._rows[key]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.election.raft.alert_text import AlertText
 from dnslb.election.raft.peer_messages import (
     Alert,
@@ -29,17 +30,19 @@ def to_message(
     )
 
 
-def from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> dict[tuple[str, str], AlertText]:
+def from_message(
+    message: LeaderAlerts | LeaderAlertsWithFacts,
+) -> dict[tuple[Kind | PeerKind, str], AlertText]:
     """Return the alerts in a leader's message, keyed by kind and subject."""
     rows: Sequence[tuple[Alert, SharedFacts | None]] = (
         [(alert, None) for alert in message.rows]
         if isinstance(message, LeaderAlerts)
         else message.rows
     )
-    found: dict[tuple[str, str], AlertText] = {}
+    found: dict[tuple[Kind | PeerKind, str], AlertText] = {}
     for alert, facts in rows:
         advice = AlertText(alert.severity, alert.sentence, alert.next, _from_shared(facts))
-        found.setdefault((alert.kind, alert.subject), advice)
+        found.setdefault((PeerKind(alert.kind), alert.subject), advice)
     return found
 
 

@@ -13,7 +13,7 @@ from itertools import combinations
 
 import trio
 
-from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft import alert_text, shared_alerts
 from dnslb.election.raft.admin import MembershipChanges
@@ -295,7 +295,7 @@ WAITING, LEADERLESS, SILENT, REFUSED, DIGEST, ADDRESS, REMOVED, RESERVE, COPY, U
     ),
     Kind.RAFT_SLOW,
 )
-_AlertsByKey = dict[tuple[str, str], AlertText]
+_AlertsByKey = dict[tuple[Kind | PeerKind, str], AlertText]
 """Alerts, keyed by kind and subject."""
 
 
@@ -382,7 +382,7 @@ class ClusterStatus:
         self._leader_since = clock.now().mono
         self._no_tolerance_since = clock.now().mono
         self._no_tolerance_alert: AlertText | None = None
-        self._firing_subjects: dict[str, set[str]] = {}
+        self._firing_subjects: dict[Kind | PeerKind, set[str]] = {}
         # The kinds of alert that can be evaluated only over a connection to their subject.
         self._peer_kinds: set[str] = {DIGEST, REFUSED}
         # For each unreachable member, the alert that was last shown about it.
@@ -734,7 +734,7 @@ class ClusterStatus:
                 if alert.subject == one.id:
                     self._peer_kinds.add(alert.kind)
                     said = f"{one.id}: {alert.sentence}"
-                    rows[alert.kind, one.id] = AlertText(alert.severity, said, alert.next)
+                    rows[PeerKind(alert.kind), one.id] = AlertText(alert.severity, said, alert.next)
             _, failure = self._refusals.get(
                 one.id, (0.0, ConnectionFailure("reason unknown", False))
             )

@@ -6,6 +6,7 @@ import logging
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.errors import (
     OutcomeUnknown,
     ProviderConflict,
@@ -37,7 +38,7 @@ the rate limit.
 """
 PAUSE_S = 0.1
 """The shortest pause between two writes to one zone."""
-UNCONDITIONAL_WRITES = "unconditional-writes"
+UNCONDITIONAL_WRITES = Kind.UNCONDITIONAL_WRITES
 """The kind of the alert for a zone in which the service rejects the ownership marker condition."""
 
 
