@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.compat.address_override_encoding import decode_subject, encode_stored_subject
+from dnslb.daemon.commands.outcome import describe_result
 from dnslb.decide.events_and_actions import (
     MemberConfigsCompared,
     SettingsChanged,
@@ -15,6 +16,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.check_failure_reason import Reason
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, cname_endpoint
 from dnslb.model.monitor import Monitor
+from dnslb.model.operator_commands import Command
 from dnslb.model.records import RRsetKey
 from tests.decide.world import World, balancer, settings
 
@@ -131,6 +133,17 @@ def test_operator_can_switch_targets_while_the_agents_do_not_vote():
     assert world.command("force-up", B).ok
     assert world.command("force-down", A).ok
     assert vote(world, {}) == (B,)
+
+
+def test_force_down_without_a_healthy_standby_names_the_command_that_switches():
+    world = running(cname({A: 0, C: 2, B: 1}))
+    vote(world, "unknown")
+    answer = world.command("force-down", A)
+    command = Command("force-down", (A,), "kim")
+    (reply,) = describe_result({WWW: (A,)}, world.status, command, answer)
+    assert "run dnslbctl force-up b.cdn.example " in reply
+    assert world.command("force-up", B).ok
+    assert world.dns(WWW, "CNAME") == (B,)
 
 
 def test_held_switch_keeps_the_old_target_alone_until_it_is_approved():

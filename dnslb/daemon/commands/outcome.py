@@ -149,6 +149,7 @@ def _describe_address(
             why = view.sentence
             if view.rule == "keep":
                 why = "every endpoint is down or drained, so it is the last resort"
+            why += _switch_advice(view)
             return f"{shown} stays in DNS for {name} despite the {command.kind}: {why}"
         text = f"{shown} {'is still' if was else 'is now'} in DNS for {name}"
         mine = (one for one in view.endpoints if one.endpoint.address == address)
@@ -163,6 +164,19 @@ def _describe_address(
         already = "is" if before.get(name) is None else "was already"
         return f"{shown} {already} out of DNS for {name}"
     return f"{shown} stays out of DNS for {name}: {_why_not_desired(view, address)}"
+
+
+def _switch_advice(view: LoadBalancerView) -> str:
+    """Return the command that moves a CNAME to a standby of unknown health; "" if there is none."""
+    standbys = [
+        one.endpoint
+        for one in view.endpoints
+        if one.endpoint.monitor.cname and one.counts_as == "unknown" and one.override is None
+    ]
+    if not standbys:
+        return ""
+    target = min(standbys, key=lambda one: one.priority).address.removesuffix(".")
+    return f"; to switch without a check, run dnslbctl force-up {target} --reason REASON --for 1h"
 
 
 def _describe_site(before: Published, status: Status, answer: RespondToCommand) -> Iterable[str]:
