@@ -66,6 +66,17 @@ def test_alerts_advise_checking_the_anchors_when_no_agent_reaches_one(world) -> 
             assert row.sentence.startswith("0 of 3 agents reach an anchor (quorum 2)")
 
 
+def test_alerts_name_the_sysctl_when_no_agent_reaches_a_ping_anchor() -> None:
+    anchors = (Monitor.from_url(f"ping://{ANCHORS[0]}"),)
+    world = World(settings(balancer("www.example.org", *ENDPOINTS), anchors=anchors)).start()
+    world.vote_all(dict.fromkeys(ENDPOINTS, "up"))  # The anchor stays unknown.
+    world.wait(60)
+    kinds = ("agent-silent", "no-quorum-of-agents")
+    steps = [row.next for row in world.status.attention if row.kind in kinds]
+    assert len(steps) == 4
+    assert all("net.ipv4.ping_group_range" in step for step in steps)
+
+
 def test_agent_that_reaches_one_anchor_keeps_its_vote(world) -> None:
     for agent in ("a1", "a2"):
         world.vote(agent, {ANCHORS[0]: "down", "192.0.2.1": "down"})

@@ -167,6 +167,9 @@ def agent_alerts(
     rows, quorum = [], settings.quorum
     fresh = sum(agent.fresh for agent in agents)
     blind = sum(agent.is_disregarded and not _is_skewed(agent) for agent in agents)
+    ping_advice = "; for ping:// anchors, also check net.ipv4.ping_group_range" * any(
+        anchor.protocol == "ping" for anchor in settings.anchors
+    )
     if started and agents and fresh < quorum:
         severity: Severity = "critical" if fresh + len(restarting) < quorum else "info"
         is_anchor_missing = not settings.unlisted and fresh + blind >= quorum
@@ -199,10 +202,11 @@ def agent_alerts(
                 "set healthd-listen to accept reports from other agents"
             )
         elif is_anchor_missing:
-            step = "check that the anchors are up, and check the agents' network"
+            step = f"check that the anchors are up, and check the agents' network{ping_advice}"
         rows.append(StatusAlert.new(severity, Kind.NO_QUORUM_OF_AGENTS, "agents", text, step))
     for agent in agents:
         next_step = _agent_next_step(agent, is_anchor_seen=fresh > 0)
+        next_step += ping_advice * (agent.is_disregarded and not _is_skewed(agent))
         if not agent.fresh and started:
             text = f"agent {agent.sentence}"
             severity = "info" if agent.name in restarting else "warning"
