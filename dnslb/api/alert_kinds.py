@@ -241,6 +241,10 @@ class Kind(StrEnum):
     SITE_DEGRADED = Entry("site-degraded", "site degraded", INFO, "site",
         "Some addresses of a site are down.", "Fix the servers.",
         causes=(OUTAGE,), topic="site", notice="summary")
+    CORDON_IGNORED = Entry("cordon-ignored", "cordoned node stays in DNS", WARNING, "name",
+        "A [cordoned Kubernetes node](../guides/discovery.md#kubernetes) stays in DNS, because "
+        "too few other endpoints are healthy.",
+        "Uncordon or add another node before you evict its pods.")
     AWAITED = Entry("awaited", "waiting for health checks", WARNING, "name",
         "A new address has had no health state for a minute, so the address that it replaces "
         "stays in DNS.",

@@ -466,7 +466,7 @@ class Balancer:
             desired = desired._replace(sentence=f"{desired.sentence}; {text}")
         self._record_decision(desired, now)
         self._time_replacement_wait(now)
-        self.view = self._to_view(candidates, votes, overrides, published, now)
+        self.view = self._to_view(candidates, votes, overrides, published, cordon_note, now)
 
     def _choose(
         self,
@@ -847,6 +847,7 @@ class Balancer:
         votes: VoteCount,
         overrides: Sequence[Override | None],
         published: tuple[str, ...] | None,
+        cordon_note: str,
         now: Now,
     ) -> LoadBalancerView:
         expected = candidates
@@ -895,6 +896,7 @@ class Balancer:
             families_lost=families_lost(expected, self.desired.addresses, published)
             if self._is_mixed
             else (),
+            ignored_cordons=cordon_note,
             awaited=self.desired.awaited if self._is_replacement_overdue(now) else (),
             unserved=bool(self.unserved),
             ttl_is_minimum=self.ttl_is_minimum,

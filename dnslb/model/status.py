@@ -257,6 +257,8 @@ class LoadBalancerView:
     """Whether the provider stored ``ttl`` when dnslb asked for a lower one."""
     owned_ttl: int | None = None
     """The TTL that dnslb last wrote or adopted; it differs from ``ttl`` after an external edit."""
+    ignored_cordons: str = ""
+    """Which cordoned Kubernetes nodes stay in DNS, and why; "" if none does."""
     is_new: bool = False
     """Whether health is unknown only because new addresses await their first checks or up-after."""
 

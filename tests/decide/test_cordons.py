@@ -145,8 +145,11 @@ def test_cordons_stop_at_min_published_until_a_replacement_is_healthy(minimum: f
     sentence = world.status.loadbalancers[WWW].sentence
     assert "node node-1 is cordoned" in sentence
     assert "min-published" in sentence
+    (alert,) = world.status.attention
+    assert (alert.severity, alert.kind) == ("warning", "cordon-ignored")
+    assert "node node-1 is cordoned" in alert.sentence
     report(world, A, B, C, D, cordoned=(A, C))
-    assert in_dns(world) == (B, D)
+    assert (in_dns(world), world.kinds()) == ((B, D), [])
 
 
 def test_min_published_keeps_a_healthy_cordoned_node_instead_of_a_failed_one() -> None:

@@ -105,6 +105,10 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         family = " and ".join(view.families_lost)
         text = f"{view.name}: all {family} addresses are down, so it has no {family} record in DNS"
         rows.append(StatusAlert.new("warning", Kind.FAMILY_DOWN, view.name, text, next_step))
+    if view.ignored_cordons:
+        step = "before you evict pods or shut down the node, uncordon or add another node"
+        text = f"{view.name}: {view.ignored_cordons}"
+        rows.append(StatusAlert.new("warning", Kind.CORDON_IGNORED, view.name, text, step))
     if view.awaited:
         shown = explanations.join_limited(view.awaited, 3)
         text = (
