@@ -16,6 +16,7 @@ from functools import cached_property
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from dnslb.metrics import process
+from dnslb.metrics.alerts import root_cause_counts
 from dnslb.metrics.endpoint_availability import EndpointTally, EndpointTotals
 from dnslb.metrics.exposition import Family, Histogram, Kind
 from dnslb.model.cluster import ClusterView
@@ -574,6 +575,12 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "Firing alerts, by kind (as in `dnslbctl --json status`) and severity; absent if none.",
         lambda s: Counter((row.kind, row.severity) for row in _alerts_without_outages(s.status)),
         by=("kind", "severity"),
+    ),
+    _gauge(
+        "dnslb_alerts",
+        "Critical alerts and warnings that are not a consequence of another; absent if none.",
+        lambda s: root_cause_counts(s.status.attention),
+        by=("kind", "severity", "title", "subject"),
     ),
     _gauge(
         "dnslb_outages",

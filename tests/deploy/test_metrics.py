@@ -15,6 +15,8 @@ from typing import Any
 import pytest
 import yaml
 
+from dnslb.api.alert_kinds import Kind
+from dnslb.daemon.notify.incidents import CALM_S, WARNING_S
 from dnslbctl.cli import COMMANDS
 from tests.patience import PATIENCE_S
 from tests.system.stage import Stage
@@ -81,6 +83,7 @@ def known() -> dict[str, set[str]]:
 def used(expr: str) -> tuple[dict[str, set[str]], set[str]]:
     """The metrics of an expression with the labels that they are asked for, and the labels by
     which is grouped or matched."""
+    expr = re.sub(r',\s*"\w+", "\$1", "\w+", "[^"]*"\)', ")", expr)  # arguments of label_replace
     grouped = {one.strip() for found in _GROUPING.findall(expr) for one in found.split(",")}
     rest = re.sub(r"\[[^\]]*\]", "", _GROUPING.sub(" ", expr))
     metrics: dict[str, set[str]] = {}
@@ -144,7 +147,7 @@ def test_every_alert_runbook_names_a_dnslbctl_command() -> None:
     verbs = {verb.name for verb in COMMANDS}
     for rule in rules():
         assert rule["labels"]["severity"] in {"critical", "warning"}
-        assert set(rule["annotations"]) == {"summary", "description", "runbook"}
+        assert set(rule["annotations"]) == {"summary", "description", "runbook", "manual"}
         pressed = re.findall(r"dnslbctl ([a-z-]+)", rule["annotations"]["runbook"])
         assert pressed, rule["alert"]
         assert set(pressed) <= verbs, rule["alert"]
@@ -221,4 +224,46 @@ def test_promtool_accepts_the_dashboard_queries(tmp_path: Path) -> None:
     path = tmp_path / "dashboard.yml"
     path.write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": recorded}]}))
     code, text = promtool("check", "rules", str(path))
+    assert code == 0, text
+
+
+def test_every_rule_links_to_a_section_of_the_manual() -> None:
+    for rule in rules():
+        link = rule["annotations"]["manual"].replace("{{ $labels.kind }}", Kind.OUTAGE)
+        page, _, anchor = link.partition("#")
+        headings = re.findall(r"^#+ (.*)", (ROOT / page).read_text(), re.MULTILINE)
+        assert not anchor or anchor in [one.lower().replace(" ", "-") for one in headings], link
+
+
+@pytest.mark.parametrize(("severity", "delay_s"), [("critical", CALM_S), ("warning", WARNING_S)])
+def test_every_notified_kind_fires_one_rule_as_fast_as_a_notification(
+    tmp_path: Path, severity: str, delay_s: float
+) -> None:
+    """Each kind gets a job of its own."""
+    kinds = [str(kind) for kind in Kind if severity in kind.entry.severities]
+    series = []
+    for kind in kinds:
+        job = f'job="{kind}", instance="one"'
+        series += [
+            f"dnslb_build_info{{{job}}}",
+            f"dnslb_lease_held{{{job}}}",
+            f'dnslb_alerts{{{job}, kind="{kind}", severity="{severity}", subject="www"}}',
+        ]
+        companion = {
+            "frozen": f'dnslb_frozen{{{job}, lb="www"}}',
+            "zone-error": f'dnslb_zone_failures{{{job}, zone="example.org"}}',
+            "not-published": f'dnslb_zone_server_lag_seconds{{{job}, zone="z", server="s"}}',
+            "failover-blocked": f'dnslb_failover_blocked{{{job}, explained="false"}}',
+        }
+        series += [companion[kind]] if kind in companion else []
+    firing = {
+        "expr": f'count by (job) (ALERTS{{alertstate="firing", severity="{severity}"}})',
+        "eval_time": f"{delay_s:.0f}s",
+        "exp_samples": [{"labels": f'{{job="{kind}"}}', "value": 1} for kind in kinds],
+    }
+    inputs = [{"series": one, "values": "1x10"} for one in series]
+    test = {"interval": "10s", "input_series": inputs, "promql_expr_test": [firing]}
+    document = {"rule_files": [str(RULES)], "evaluation_interval": "10s", "tests": [test]}
+    (tmp_path / "test.yml").write_text(yaml.safe_dump(document))
+    code, text = promtool("test", "rules", str(tmp_path / "test.yml"))
     assert code == 0, text

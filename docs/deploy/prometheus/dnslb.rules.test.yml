@@ -26,6 +26,7 @@ tests:
               runbook: >-
                 On each host, run `systemctl status dnslb`, `journalctl -u dnslb` and `dnslbctl
                 status`.
+              manual: docs/operations/troubleshooting.md#dnslb-is-not-running
     promql_expr_test:
       - expr: ALERTS{alertstate="firing", alertname="DnslbInstanceGone"}
         eval_time: 5m
@@ -94,11 +95,18 @@ tests:
       - {series: 'dnslb_leader{job="b", instance="b1"}', values: "0x140"}
       - {series: 'dnslb_gate_closed{job="b", instance="b1"}', values: "1x140"}
       - {series: 'dnslb_dry_run{job="b", instance="b1"}', values: "0x140"}
-      - {series: 'dnslb_attention_rows{job="b", instance="b1", kind="certificate", severity="critical"}', values: "2x140"}
-      - {series: 'dnslb_attention_rows{job="b", instance="b1", kind="released", severity="warning"}', values: "1x140"}
-      - {series: 'dnslb_attention_rows{job="b", instance="b1", kind="held-withdrawal", severity="critical"}', values: "1x140"}
-      - {series: 'dnslb_attention_rows{job="b", instance="b1", kind="held-first-contact", severity="warning"}', values: "1x140"}
-      - {series: 'dnslb_attention_rows{job="b", instance="b1", kind="drift", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="certificate", severity="critical"}', values: "2x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="released", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="held-withdrawal", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="held-first-contact", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="drift", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="gate-closed", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="all-down", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="no-quorum-of-agents", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="zone-error", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="unknown", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="agent-silent", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="agent-suspect", severity="warning"}', values: "1x140"}
       - {series: 'dnslb_loadbalancers{job="b", instance="b1", state="down"}', values: "1x140"}
       - {series: 'dnslb_loadbalancers{job="b", instance="b1", state="unknown"}', values: "1x140"}
       - {series: 'dnslb_lb_dead_endpoints{job="b", instance="b1", lb="www"}', values: "1x140"}
@@ -130,6 +138,15 @@ tests:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 7m
         exp_samples:
+          - {labels: '{alertname="DnslbMayNotWriteYet", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbWarns", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbKnowsNothing", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbHolds", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbAsks", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbDrift", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbAgentSilent", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbAgentSuspect", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbZoneFails", job="b"}', value: 1}
           - {labels: '{alertname="DnslbNeedsSomebody", job="b"}', value: 1}
           - {labels: '{alertname="DnslbAllDown", job="b"}', value: 1}
           - {labels: '{alertname="DnslbAgentsWithoutMajority", job="b"}', value: 1}
@@ -180,8 +197,8 @@ tests:
       - {series: 'dnslb_loadbalancers{job="a", instance="a1", state="down"}', values: "0x30"}
       - {series: 'dnslb_loadbalancers{job="a", instance="a2", state="down"}', values: "40x30"}
       - {series: 'dnslb_attention_rows{job="a", instance="a1", kind="released", severity="warning"}', values: "1x10"}
-      - {series: 'dnslb_attention_rows{job="a", instance="a2", kind="released", severity="warning"}', values: "1x10"}
-      - {series: 'dnslb_attention_rows{job="a", instance="a2", kind="all-down", severity="critical"}', values: "40x30"}
+      - {series: 'dnslb_alerts{job="a", instance="a2", kind="released", severity="warning"}', values: "1x10"}
+      - {series: 'dnslb_alerts{job="a", instance="a2", kind="all-down", severity="critical"}', values: "_x15 40x15"}
       - {series: 'etcdcontroller_agents_up{job="a", instance="a1"}', values: "3x30"}
       - {series: 'etcdcontroller_agents_up{job="a", instance="a2"}', values: "1x30"}
       - {series: 'etcdcontroller_agents_down{job="a", instance="a2"}', values: "2x30"}
@@ -197,7 +214,7 @@ tests:
           - value: 1
             labels: >-
               ALERTS{alertname="DnslbStandbyWarns", alertstate="firing", instance="a2", job="a",
-              severity="warning"}
+              kind="all-down", severity="warning"}
 
   - name: a member restarts and the leader changes once
     interval: 1m
@@ -229,33 +246,6 @@ tests:
         exp_samples:
           - {labels: '{alertname="DnslbWriterNotScraped", job="a"}', value: 1}
 
-  - name: the DNS server is down, or the provider's API is down
-    interval: 1m
-    input_series:
-      - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x10"}
-      - {series: 'dnslb_lease_held{job="a", instance="a1"}', values: "1x10"}
-      - {series: 'dnslb_attention_rows{job="a", instance="a1", kind="server-silent", severity="critical"}', values: "1x10"}
-      - {series: 'dnslb_zone_down{job="a", instance="a1", zone="z"}', values: "1x10"}
-      - {series: 'dnslb_zone_failures{job="a", instance="a1", zone="z"}', values: "9x10"}
-      - {series: 'dnslb_lease_held{job="b", instance="b1"}', values: "1x10"}
-      - {series: 'dnslb_zone_down{job="b", instance="b1", zone="y"}', values: "1x10"}
-      - {series: 'dnslb_zone_down{job="b", instance="b1", zone="z"}', values: "1x10"}
-      - {series: 'dnslb_zone_failures{job="b", instance="b1", zone="y"}', values: "9x10"}
-      - {series: 'dnslb_zone_failures{job="b", instance="b1", zone="z"}', values: "9x10"}
-      - {series: 'dnslb_lease_held{job="c", instance="c1"}', values: "1x10"}
-      - {series: 'dnslb_attention_rows{job="c", instance="c1", kind="zone-unknown", severity="warning"}', values: "1x10"}
-    promql_expr_test:
-      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
-        eval_time: 4m
-        exp_samples:
-          - {labels: '{alertname="DnslbServerDown", job="a"}', value: 1}
-      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
-        eval_time: 9m
-        exp_samples:
-          - {labels: '{alertname="DnslbServerDown", job="a"}', value: 1}
-          - {labels: '{alertname="DnslbProviderFails", job="b"}', value: 1}
-          - {labels: '{alertname="DnslbProviderFails", job="c"}', value: 1}
-
   - name: a dry run without a lease does not alert
     interval: 1m
     input_series:
@@ -267,46 +257,36 @@ tests:
         eval_time: 10m
         exp_samples: []
 
-  - name: a blocked failover pages at once, unless another alert explains it
+  - name: each root cause on the leader has one rule, and an isolated follower does not page
     interval: 1m
     input_series:
       - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x10"}
       - {series: 'dnslb_lease_held{job="a", instance="a1"}', values: "1x10"}
-      - {series: 'dnslb_failover_blocked{job="a", instance="a1", explained="false"}', values: "2x10"}
-      - {series: 'dnslb_attention_rows{job="a", instance="a1", kind="failover-blocked", severity="critical"}', values: "2x10"}
-      - {series: 'dnslb_lease_held{job="b", instance="b1"}', values: "1x10"}
-      - {series: 'dnslb_failover_blocked{job="b", instance="b1", explained="false"}', values: "0x10"}
-      - {series: 'dnslb_failover_blocked{job="b", instance="b1", explained="true"}', values: "1x10"}
-    promql_expr_test:
-      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
-        eval_time: 0m
-        exp_samples:
-          - {labels: '{alertname="DnslbFailoverBlocked", job="a"}', value: 1}
-      - expr: count(ALERTS)
-        eval_time: 9m
-        exp_samples:
-          - {labels: '{}', value: 1}
-
-  - name: half of all endpoints fail, and an isolated follower reports more
-    interval: 1m
-    input_series:
-      - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x10"}
-      - {series: 'dnslb_lease_held{job="a", instance="a1"}', values: "1x10"}
+      - {series: 'dnslb_alerts{job="a", instance="a1", kind="outage", severity="critical", subject="www"}', values: "1x10"}
       - {series: 'dnslb_outages{job="a", instance="a1", severity="critical"}', values: "1x10"}
-      - {series: 'dnslb_loadbalancers{job="a", instance="a1", state="down"}', values: "3x10"}
-      - {series: 'dnslb_attention_rows{job="a", instance="a1", kind="held-withdrawal", severity="critical"}', values: "4x10"}
-      - {series: 'dnslb_attention_rows{job="a", instance="a1", kind="all-down", severity="critical"}', values: "3x10"}
       - {series: 'dnslb_lb_dead_endpoints{job="a", instance="a1", lb="www"}', values: "2x10"}
       - {series: 'etcdcontroller_lb_healthy_endpoints{job="a", instance="a1", lb="www"}', values: "1x10"}
       - {series: 'etcdcontroller_lb_total_endpoints{job="a", instance="a1", lb="www"}', values: "3x10"}
       - {series: 'dnslb_lease_held{job="b", instance="b1"}', values: "1x10"}
-      - {series: 'dnslb_lease_held{job="b", instance="b2"}', values: "0x10"}
-      - {series: 'dnslb_outages{job="b", instance="b1", severity="critical"}', values: "0x10"}
-      - {series: 'dnslb_outages{job="b", instance="b2", severity="critical"}', values: "1x10"}
-      - {series: 'dnslb_loadbalancers{job="b", instance="b1", state="down"}', values: "1x10"}
+      - {series: 'dnslb_alerts{job="b", instance="b1", kind="server-silent", severity="critical"}', values: "1x10"}
+      - {series: 'dnslb_zone_down{job="b", instance="b1", zone="z"}', values: "1x10"}
+      - {series: 'dnslb_zone_failures{job="b", instance="b1", zone="z"}', values: "9x10"}
+      - {series: 'dnslb_failover_blocked{job="b", instance="b1", explained="true"}', values: "1x10"}
+      - {series: 'dnslb_lease_held{job="c", instance="c1"}', values: "1x10"}
+      - {series: 'dnslb_alerts{job="c", instance="c1", kind="zone-error", severity="critical"}', values: "1x10"}
+      - {series: 'dnslb_zone_down{job="c", instance="c1", zone="z"}', values: "1x10"}
+      - {series: 'dnslb_zone_failures{job="c", instance="c1", zone="z"}', values: "1x10"}
+      - {series: 'dnslb_lease_held{job="d", instance="d1"}', values: "1x10"}
+      - {series: 'dnslb_lease_held{job="d", instance="d2"}', values: "0x10"}
+      - {series: 'dnslb_alerts{job="d", instance="d1", kind="failover-blocked", severity="critical"}', values: "1x10"}
+      - {series: 'dnslb_failover_blocked{job="d", instance="d1", explained="false"}', values: "1x10"}
+      - {series: 'dnslb_alerts{job="d", instance="d2", kind="outage", severity="critical"}', values: "1x10"}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 9m
         exp_samples:
           - {labels: '{alertname="DnslbOutage", job="a"}', value: 1}
-          - {labels: '{alertname="DnslbAllDown", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbServerDown", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbProviderFails", job="c"}', value: 1}
+          - {labels: '{alertname="DnslbFailoverBlocked", job="d"}', value: 1}
+          - {labels: '{alertname="DnslbStandbyWarns", job="d"}', value: 1}

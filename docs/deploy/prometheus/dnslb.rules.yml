@@ -2,7 +2,10 @@
 # owner ID).
 #
 # critical: DNS may be wrong, or failover does not work. warning: can wait for working hours.
-# The `runbook` annotation lists the next steps. Start with `dnslbctl status` on any instance.
+# The `runbook` annotation lists the next steps, and `manual` the page that explains the problem.
+#
+# `dnslb_alerts` has only root causes, so one incident is one page. Its rules wait as long as
+# dnslb's own notifications do: 10 s for a critical alert, and a minute for a warning.
 #
 # Only the leader updates DNS, so alerts about DNS use its metrics:
 # `and on (job, instance) dnslb_lease_held == 1`. A problem that only a follower reports may be
@@ -21,6 +24,7 @@ groups:
           description: DNS records are unchanged, but failed endpoints may not be withdrawn.
           runbook: >-
             On each host, run `systemctl status dnslb`, `journalctl -u dnslb` and `dnslbctl status`.
+          manual: "docs/operations/troubleshooting.md#dnslb-is-not-running"
 
       - alert: DnslbInstanceGone
         expr: up{job=~".*dnslb.*"} == 0
@@ -33,13 +37,16 @@ groups:
             On its host, run `systemctl status dnslb` and `journalctl -u dnslb`; in Kubernetes,
             `kubectl describe pod` and `kubectl logs`. With Raft, `dnslbctl members` on another
             member shows when it was last seen.
+          manual: "docs/operations/troubleshooting.md#dnslb-is-not-running"
 
       # Does not fire if a leader exists but is not scraped; see DnslbWriterNotScraped.
       - alert: DnslbNobodyMayWrite
         expr: >-
           max by (job) (dnslb_lease_held) == 0 and min by (job) (dnslb_dry_run) == 0
+          and (max by (job) (dnslb_alerts{severity="critical"}) > 0
+          or max by (job) (max_over_time(dnslb_lease_held[1m])) == 0)
           unless max by (job) (dnslb_leader_known) > max by (job) (dnslb_leader)
-        for: 1m
+        for: 10s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader that can update DNS"
@@ -49,6 +56,7 @@ groups:
             unreachable members; start them or fix the network. If they are permanently lost, see
             docs/operations/disaster-recovery.md. With a Kubernetes Lease, check the API server and
             the Role; see docs/install/kubernetes.md.
+          manual: "docs/operations/troubleshooting.md#no-leader"
 
       - alert: DnslbWriterNotScraped
         expr: max by (job) (dnslb_leader_known) > max by (job) (dnslb_leader)
@@ -60,6 +68,7 @@ groups:
           runbook: >-
             Find the leader with `dnslbctl members`. Make its metrics port reachable (settings
             `listen` and `port`), and add it to the targets of this job.
+          manual: "docs/install/README.md#prometheus-and-grafana"
 
       - alert: DnslbTwoMayWrite
         expr: sum by (job) (dnslb_lease_held) > 1
@@ -71,10 +80,14 @@ groups:
           runbook: >-
             Run `dnslbctl members` on each host. Instances that do not list each other belong to
             different clusters, or use different Kubernetes Leases. Stop the unintended one.
+          manual: "docs/concepts.md#ownership-marker-and-fencing"
 
       - alert: DnslbMayNotWriteYet
-        expr: max by (job) (dnslb_gate_closed and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 5m
+        expr: >-
+          max by (job, kind) (
+          dnslb_alerts{severity="critical", kind="gate-closed"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} is waiting for agent reports before it updates DNS"
@@ -82,93 +95,102 @@ groups:
             After startup or a long stall, enough agents must report first. Until then, failed
             endpoints are not withdrawn.
           runbook: Run `dnslbctl status` to see which agents have not reported, and check them.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
-      # dnslb has already waited, and another rule fires if a critical alert explains the cause.
       - alert: DnslbFailoverBlocked
         expr: >-
-          max by (job) (dnslb_failover_blocked{explained="false"}
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="failover-blocked"}
           and on (job, instance) dnslb_lease_held == 1) > 0
+          and on (job) dnslb_failover_blocked{explained="false"} > 0
+        for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} names of {{ $labels.job }} cannot fail over"
+          summary: "{{ $labels.subject }} cannot fail over ({{ $labels.job }})"
           description: A failed address is still in DNS, or the health of a whole name is unknown.
           runbook: Run `dnslbctl status` to see the addresses, the obstacle and the next step.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       # Excludes the kinds that have their own rule below.
       - alert: DnslbNeedsSomebody
         expr: >-
-          sum by (job) (
-          dnslb_attention_rows{severity="critical",
-          kind!~"all-down|held-withdrawal|no-quorum-of-agents|server-silent|zone-.*|frozen|failover-blocked"}
+          max by (job, kind, title, subject) (
+          dnslb_alerts{severity="critical",
+          kind!~"outage|all-down|held-withdrawal|no-quorum-of-agents|server-silent|zone-.*",
+          kind!~"frozen|failover-blocked|gate-closed"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 1m
+        for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} requires immediate action"
-          description: The leader reports {{ $value }} critical alerts.
+          summary: "{{ $labels.subject }}: {{ $labels.title }} ({{ $labels.job }})"
+          description: "The leader reports {{ $value }} critical alerts of this kind."
           runbook: Run `dnslbctl status` to see each alert and its next step.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbWarns
         expr: >-
-          sum by (job) (
-          dnslb_attention_rows{severity="warning",
-          kind!~"unknown|agent-.*|held-.*|drift|rival-writer|not-published|zone-.*|paused"}
+          max by (job, kind, title, subject) (
+          dnslb_alerts{severity="warning",
+          kind!~"unknown|agent-silent|agent-suspect|drift|rival-writer|not-published",
+          kind!~"held-(first-contact|wildcard|configuration|drift)"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 15m
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} needs attention"
-          description: The leader reports {{ $value }} warnings.
+          summary: "{{ $labels.subject }}: {{ $labels.title }} ({{ $labels.job }})"
+          description: "The leader reports {{ $value }} warnings of this kind."
           runbook: Run `dnslbctl status` to see each warning and its next step.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbStandbyWarns
         expr: >-
-          sum by (job, instance) (
-          (dnslb_attention_rows{severity=~"critical|warning"}
-          unless on (job, instance) dnslb_lease_held == 1)
+          max by (job, instance, kind, title) (
+          (dnslb_alerts unless on (job, instance) dnslb_lease_held == 1)
           unless on (job, kind)
           (dnslb_attention_rows and on (job, instance) dnslb_lease_held == 1)) > 0
           and on (job) max by (job) (dnslb_lease_held) == 1
-        for: 15m
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: Follower {{ $labels.instance }} reports problems that the leader does not
+          summary: "Only the follower {{ $labels.instance }} reports: {{ $labels.title }}"
           description: >-
             DNS is not affected, but this instance may be unable to take over. The usual cause is
             its own network.
           runbook: Run `dnslbctl status` on its host to see each alert and its next step.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
-      # One alert per outage. It suppresses DnslbAllDown, DnslbHalfDown and DnslbHolds.
       - alert: DnslbOutage
         expr: >-
-          max by (job) (dnslb_outages{severity="critical"}
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="outage"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 1m
+        for: 10s
         labels: {severity: critical}
         annotations:
-          summary: An endpoint outage in {{ $labels.job }} requires action
+          summary: "An outage of {{ $labels.subject }} requires action ({{ $labels.job }})"
           description: >-
             Some names have no healthy endpoint, or so many endpoints failed at once that
             withdrawing them requires approval.
           runbook: >-
             Run `dnslbctl status` to see how many endpoints failed, which were withdrawn, and the
             command to run next.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbAllDown
         expr: >-
-          max by (job) (dnslb_loadbalancers{state="down"}
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="all-down"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-          unless on (job) (dnslb_outages{severity="critical"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 1m
+        for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} load balancers of {{ $labels.job }} have no healthy endpoint"
+          summary: "No endpoint of {{ $labels.subject }} is healthy ({{ $labels.job }})"
           description: Their `when-all-down` setting determines which addresses are published.
           runbook: >-
             `dnslbctl endpoints` shows the votes, and `dnslbctl why NAME` explains what is
             published. If the health checks are wrong, run `dnslbctl force-up ENDPOINT --reason
             REASON --for 1h`.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbHalfDown
         expr: >-
@@ -187,62 +209,69 @@ groups:
           description: >-
             The remaining endpoints carry all traffic. Drained endpoints do not count as down.
           runbook: Run `dnslbctl endpoints` to see which endpoints are down and why.
+          manual: "docs/reference/alerts.md#degraded"
 
       - alert: DnslbKnowsNothing
         expr: >-
-          max by (job) (dnslb_loadbalancers{state="unknown"}
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind="unknown"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 10m
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: The state of {{ $value }} load balancers is unknown
-          description: >-
-            Either too few agents agree, so failed endpoints are not withdrawn, or clients cannot
-            resolve the published records, for example because a new delegation hides the name.
+          summary: "The health of {{ $labels.subject }} is unknown ({{ $labels.job }})"
+          description: "Too few agents agree, so failed endpoints are not withdrawn."
           runbook: Run `dnslbctl status` to see the cause and the affected names.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbHolds
         expr: >-
-          max by (job) (dnslb_attention_rows{kind="held-withdrawal"}
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="held-withdrawal"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-          unless on (job) (dnslb_outages{severity="critical"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 2m
+        for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} withdrawals in {{ $labels.job }} are awaiting approval"
+          summary: >-
+            A withdrawal from {{ $labels.subject }} is awaiting approval ({{ $labels.job }})
           description: Unhealthy endpoints stay in DNS until you approve the change.
           runbook: >-
             Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
             reject it with `dnslbctl drop ID`.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbAsks
         expr: >-
-          sum by (job) (dnslb_attention_rows{kind=~"held-(first-contact|wildcard|configuration)"}
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind=~"held-(first-contact|wildcard|configuration)"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 5m
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} changes in {{ $labels.job }} are awaiting approval"
+          summary: "A change to {{ $labels.subject }} is awaiting approval ({{ $labels.job }})"
           description: >-
             A change would overwrite an unmanaged record or shadow a wildcard, or the leader's
             configuration differs from the active one. The affected records are unchanged.
           runbook: >-
             Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
             reject it with `dnslbctl drop ID`.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbDrift
         expr: >-
-          sum by (job) (dnslb_attention_rows{kind=~"drift|rival-writer|held-drift"}
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind=~"drift|rival-writer|held-drift"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 5m
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} records of {{ $labels.job }} were changed outside dnslb"
+          summary: >-
+            Something other than dnslb has changed {{ $labels.subject }} ({{ $labels.job }})
           description: The records in DNS differ from the desired records (drift).
           runbook: >-
             Run `dnslbctl status` to see the records, and find what else writes to them. If the
             correction is held, apply it with `dnslbctl approve ID`.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbChangeWaits
         expr: >-
@@ -255,86 +284,101 @@ groups:
             A DNS change in {{ $labels.job }} has been pending for {{ $value | humanizeDuration }}
           description: The change needs no approval, but has not reached DNS.
           runbook: Run `dnslbctl changes` to see what it is waiting for.
+          manual: "docs/operations/troubleshooting.md#dns-is-wrong-now"
 
       - alert: DnslbAgentsWithoutMajority
         expr: >-
-          max by (job) (etcdcontroller_agents_up * 2 <= etcdcontroller_agents_total
-          and etcdcontroller_agents_total > 0
-          and on (job, instance) dnslb_lease_held == 1)
-        for: 1m
+          max by (job, kind) (
+          dnslb_alerts{severity="critical", kind="no-quorum-of-agents"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
         labels: {severity: critical}
         annotations:
-          summary: At least half of the agents of {{ $labels.job }} are not reporting
+          summary: "At least half of the agents of {{ $labels.job }} are not reporting"
           description: >-
             Without a majority of agents, endpoint health is unknown. No endpoint is withdrawn or
             restored.
           runbook: >-
             Run `dnslbctl status` to see which agents are affected. Restart them or fix their
             connection.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbAgentSilent
         expr: >-
-          max by (job) (etcdcontroller_agents_down
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind="agent-silent"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 5m
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} agents of {{ $labels.job }} are not reporting"
+          summary: "Agent {{ $labels.subject }} is not reporting ({{ $labels.job }})"
           description: Redundancy is reduced. Failover works as long as a majority of agents report.
           runbook: >-
             Run `dnslbctl status` to see which agents are affected, then `systemctl status
             dnslb-agent` on their hosts.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbAgentSuspect
         expr: >-
-          max by (job, agent) (dnslb_agent_suspect
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 5m
+          label_replace(max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind="agent-suspect"}
+          and on (job, instance) dnslb_lease_held == 1) > 0,
+          "agent", "$1", "subject", "(.*)")
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: Agent {{ $labels.agent }} reports most endpoints down, unlike the other agents
-          description: The other agents outvote it. The usual cause is its own network.
+          summary: "Agent {{ $labels.subject }} is unreliable ({{ $labels.job }})"
+          description: >-
+            It alone reports most endpoints down, or all its checks are inconclusive. The usual
+            cause is its own network.
           runbook: >-
             Run `dnslbctl endpoints` to see its votes, and check its connectivity to the endpoints.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbServerDown
         expr: >-
-          max by (job) (dnslb_attention_rows{kind="server-silent"}
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="server-silent"}
           and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 1m
+        for: 10s
         labels: {severity: critical}
         annotations:
-          summary: The DNS server of {{ $labels.job }} is not responding
+          summary: "The DNS server {{ $labels.subject }} is not responding ({{ $labels.job }})"
           description: >-
             Clients may be affected too. Records cannot be updated, so failed endpoints are not
             withdrawn.
           runbook: >-
             Run `dnslbctl status` to identify the server. Start it or fix the network; dnslb resumes
             automatically.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
-      # A provider's API can be down for minutes while its name servers keep responding.
       - alert: DnslbProviderFails
         expr: >-
-          (min by (job) (dnslb_zone_down and on (job, instance) dnslb_lease_held == 1) > 0
-          or max by (job) (dnslb_attention_rows{kind="zone-unknown"}
+          max by (job, kind) (
+          dnslb_alerts{severity="critical", kind=~"zone-.*"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+          unless on (job, kind) (dnslb_alerts{kind="zone-error"}
+          unless on (job) min by (job) (dnslb_zone_down
           and on (job, instance) dnslb_lease_held == 1) > 0)
-          unless on (job) dnslb_attention_rows{kind="server-silent"}
-        for: 5m
+        for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} cannot read or update any of its zones"
+          summary: "{{ $labels.job }} cannot read or update its zones"
           description: DNS records are unchanged, and failed endpoints are not withdrawn.
           runbook: >-
             `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
             tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbZoneFails
         expr: >-
           max by (job, zone) (dnslb_zone_failures
-          and on (job, instance) dnslb_lease_held == 1) > 3
+          and on (job, instance) dnslb_lease_held == 1) > 0
+          and on (job) (dnslb_alerts{severity="critical", kind="zone-error"}
+          and on (job, instance) dnslb_lease_held == 1)
           unless on (job) min by (job) (dnslb_zone_down
           and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 5m
+        for: 10s
         labels: {severity: critical}
         annotations:
           summary: Access to zone {{ $labels.zone }} failed {{ $value }} times in a row
@@ -342,6 +386,7 @@ groups:
           runbook: >-
             `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
             tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
+          manual: "docs/reference/alerts.md#zone-error"
 
       - alert: DnslbZoneNotRead
         expr: >-
@@ -353,11 +398,16 @@ groups:
           summary: Zone {{ $labels.zone }} has not been read for {{ $value | humanizeDuration }}
           description: Changes made outside dnslb (drift) are not being detected.
           runbook: Run `dnslbctl status` for the reason, and `dnslbctl sync` to read the zone now.
+          manual: "docs/reference/alerts.md#zone-error"
 
+      # Also fires for a long lag that dnslb does not warn of, as with an auto-detected server.
       - alert: DnslbServerLags
         expr: >-
           max by (job, zone, server) (dnslb_zone_server_lag_seconds
           and on (job, instance) dnslb_lease_held == 1) > 120
+          unless on (job) dnslb_attention_rows{kind="not-published", severity="warning"}
+          or max by (job, zone, server) (dnslb_zone_server_lag_seconds
+          and on (job, instance) dnslb_alerts{kind="not-published"})
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -366,6 +416,7 @@ groups:
           runbook: >-
             `dnslbctl changes` lists the changes that are applied but not yet published. Check zone
             transfers to that server. dnslb keeps updating the zone meanwhile.
+          manual: "docs/reference/alerts.md#not-published"
 
       - alert: DnslbUnverified
         expr: >-
@@ -379,6 +430,7 @@ groups:
           runbook: >-
             Run `dnslbctl status` for the reason. Set `verify-servers` to reachable name servers, or
             to `off`.
+          manual: "docs/reference/alerts.md#not-verified"
 
       - alert: DnslbFrozen
         expr: >-
@@ -392,6 +444,7 @@ groups:
           runbook: >-
             Run `dnslbctl why {{ $labels.lb }}` to see the error. Fix a configuration error and
             reload. Otherwise, save the journal and run `systemctl restart dnslb` to retry.
+          manual: "docs/reference/alerts.md#frozen"
 
       - alert: DnslbPausedLong
         expr: max by (job) (dnslb_paused) > 0
@@ -403,6 +456,7 @@ groups:
           runbook: >-
             `dnslbctl overrides` shows who paused them and why. Run `dnslbctl resume` to resume
             updates.
+          manual: "docs/reference/alerts.md#paused"
 
       - alert: DnslbLeadersChange
         expr: >-
@@ -415,6 +469,7 @@ groups:
           runbook: >-
             `dnslbctl events` shows when. Check disk and network latency. With Raft, set
             raft-profile = "wan" on all members; with a Lease, check the API server's latency.
+          manual: "docs/reference/alerts.md#raft-slow"
 
       - alert: DnslbStalls
         expr: increase(dnslb_loop_stalls_total[10m]) > 20
@@ -425,6 +480,7 @@ groups:
           runbook: >-
             `dnslbctl events` shows when. The host is short of CPU or has a slow disk; add resources
             or move the instance.
+          manual: "docs/reference/alerts.md#checks-late"
 
       - alert: DnslbEtcdFails
         expr: increase(etcdcontroller_errors_etcd[10m]) > 10
@@ -433,6 +489,7 @@ groups:
           summary: "{{ $labels.instance }} had {{ $value }} etcd errors in 10 minutes"
           description: The last health reports remain in use until they expire.
           runbook: "`dnslbctl status` shows the error. Check etcd with `etcdctl endpoint health`."
+          manual: "docs/reference/alerts.md#etcd"
 
       - alert: DnslbRefusesClients
         expr: sum by (job, instance, listener) (rate(dnslb_refused_total[5m])) > 1
@@ -445,3 +502,4 @@ groups:
           runbook: >-
             Enable `debug` to log the clients, and block them from that port. `dnslbctl status`
             still works.
+          manual: "docs/operations/security.md"
