@@ -1,0 +1,108 @@
+"""Runs generated scenarios, and prints a short reproduction of each failure.
+
+python -m tests.generated 1-100          # a range of seeds
+python -m tests.generated -v 17          # one seed, with its steps, DNS changes and dnslb's log
+python -m tests.generated -v 'Scenario(...)'
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import os
+import shlex
+import signal
+import sys
+import time
+import traceback
+from collections.abc import Iterator
+
+from tests.generated import simulation
+from tests.generated.generator import generate
+from tests.generated.oracle import Violation
+from tests.generated.scenario import Scenario, parse
+from tests.generated.shrink import shrink
+
+ENVIRONMENT = {
+    "PYTHONHASHSEED": "0",  # The order of sets decides the order in which some tasks start.
+    "AWS_ACCESS_KEY_ID": "AKIDEXAMPLE",
+    "AWS_SECRET_ACCESS_KEY": "not-a-real-key",
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "AWS_CONFIG_FILE": os.devnull,
+    "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+}
+KEPT_VARIABLES = ("PATH", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "PYTHONDONTWRITEBYTECODE", "TMPDIR")
+CPU_S_MAX = 240
+"""The limit for one scenario. A loop that never waits would stop simulated time for ever."""
+
+
+def scenarios(text: str) -> Iterator[Scenario]:
+    if text.lstrip().startswith("Scenario"):
+        yield parse(text)
+        return
+    for part in text.split(","):
+        first, _, last = part.partition("-")
+        yield from map(generate, range(int(first), int(last or first) + 1))
+
+
+def attempt(scenario: Scenario, *, verbose: bool = False) -> Violation | None:
+    signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
+    try:
+        simulation.run(scenario, print if verbose else None)
+    except Violation as violation:
+        return violation
+    except Exception as error:  # noqa: BLE001 - reported as the scenario's result
+        leaf: BaseException = error
+        while isinstance(leaf, BaseExceptionGroup):
+            leaf = leaf.exceptions[0]
+        return Violation("crash", "".join(traceback.format_exception(leaf, limit=-4, chain=False)))
+    return None
+
+
+def _forbid_real_io(event: str, arguments: tuple[object, ...]) -> None:
+    if event in ("socket.connect", "socket.sendto", "subprocess.Popen"):
+        raise AssertionError(f"the simulation has no stand-in for {event}{arguments}")
+
+
+def _abort_busy_loop(*_: object) -> None:
+    raise TimeoutError(f"the scenario used more than {CPU_S_MAX} s of CPU time")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
+    parser.add_argument("scenarios", help="seeds such as 1-100,250, or a printed scenario")
+    parser.add_argument("-v", "--verbose", action="store_true", help="print what happens")
+    parser.add_argument(
+        "--shrink", type=int, default=3, metavar="N", help="shorten the first N failures"
+    )
+    options = parser.parse_args()
+    if any(os.environ.get(name) != value for name, value in ENVIRONMENT.items()):
+        kept = {name: os.environ[name] for name in KEPT_VARIABLES if name in os.environ}
+        os.execve(sys.executable, sys.orig_argv, kept | ENVIRONMENT)
+    sys.addaudithook(_forbid_real_io)
+    signal.signal(signal.SIGVTALRM, _abort_busy_loop)
+    gc.freeze()
+    gc.set_threshold(50_000, 10, 50)
+    count = failures = 0
+    for count, scenario in enumerate(scenarios(options.scenarios), 1):  # noqa: B007 - used below
+        if (violation := attempt(scenario, verbose=options.verbose)) is None:
+            continue
+        failures += 1
+        print(f"seed {scenario.seed}: {violation}", flush=True)
+        if failures <= options.shrink and not options.verbose:
+            rule = violation.rule
+            short = shrink(
+                scenario, lambda one, rule=rule: getattr(attempt(one), "rule", "") == rule
+            )
+            text = shlex.quote(repr(short).replace("'", '"'))
+            print(f"  reproduce with: python -m tests.generated -v {text}", flush=True)
+    print(
+        f"{count - failures} of {count} scenarios passed in {time.process_time():.0f} s of CPU time"
+    )
+    return 1 if failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

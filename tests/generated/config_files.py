@@ -1,0 +1,112 @@
+"""Renders the files that an operator would write for the current state of a `World`."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from tests.generated.scenario import (
+    BARE_CHECKS,
+    FALLBACK,
+    HOSTS_ZONE,
+    host_name,
+    internal_address,
+)
+from tests.generated.world import Balancer, World
+
+
+def url(check: str, host: str) -> str:
+    if check in BARE_CHECKS:
+        return host
+    host = f"[{host}]" if ":" in host else host
+    endings = {"tcp": ":80", "tls": ":443", "none": ":80", "exec": ":80/bin/true"}
+    return f"{check}://{host}{endings.get(check, '')}"
+
+
+def toml(settings: dict[str, object]) -> str:
+    return "".join(f"{key} = {_toml_value(value)}\n" for key, value in settings.items())
+
+
+def _toml_value(value: object) -> str:
+    if isinstance(value, dict):
+        return "{ " + ", ".join(f'"{k}" = {_toml_value(v)}' for k, v in value.items()) + " }"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(_toml_value, value)) + "]"
+    return json.dumps(value)
+
+
+def load_balancer_tables(world: World, directory: Path) -> str:
+    text = "" if world.scenario.guard else '[guard]\nmax-withdraw-total = "100%"\n'
+    for balancer in world.balancers.values():
+        name = balancer.name
+        options = {
+            "ttl": name.ttl,
+            "interval": name.interval,
+            "down-after": name.down_after,
+            "path": name.check == "bare-path" and "/health",
+            "options-path": name.check == "bare-options" and "/health",
+            "record": name.source == "cname" and "CNAME",
+            "min-published": name.min_published > 1 and name.min_published,
+            "when-all-down": name.when_all_down != "keep" and name.when_all_down,
+            "fallback": name.when_all_down == "fallback" and [FALLBACK],
+        }
+        given = {key: value for key, value in options.items() if value}
+        text += f'[lb."{name.fqdn}"]\n{toml(_endpoints(balancer, directory) | given)}'
+    return text
+
+
+def _endpoints(balancer: Balancer, directory: Path) -> dict[str, object]:
+    name = balancer.name
+    check = f"check={name.check}:80&kubeconfig={directory}/kubeconfig"
+    match name.source:
+        case "host":
+            return {"endpoints": [url(name.check, f"{name.label}.{HOSTS_ZONE}")]}
+        case "srv":
+            return {"endpoints-from": f"srv://{service_name(balancer)}"}
+        case "file":
+            sources = [f"{directory}/{label}.json" for label in (name.label, "empty")]
+        case "nodes":
+            sources = [f"k8s://nodes?selector=pool={one}&{check}" for one in (name.label, "empty")]
+        case "service":
+            labels = (name.label.replace(".", "-"), "empty")
+            sources = [f"k8s://shop/services/{label}?{check}" for label in labels]
+        case _:
+            return {"endpoints": _listed_endpoints(balancer)}
+    return {"endpoints-from": sources if name.empty_source else sources[0]}
+
+
+def _listed_endpoints(balancer: Balancer) -> list[object]:
+    name, endpoints = balancer.name, []
+    for entry in balancer.listed:
+        host = host_name(entry.server) if name.source == "cname" else entry.value
+        table: dict[str, object] = {"monitor": url(name.check, host)}
+        if name.source == "table":
+            table = {"monitor": url(name.check, internal_address(entry.server)), "address": host}
+        if entry.priority:
+            table["priority"] = entry.priority
+        endpoints.append(table if len(table) > 1 else table["monitor"])
+    return endpoints
+
+
+def service_name(balancer: Balancer) -> str:
+    service = "web" if balancer.name.check == "tcp" else balancer.name.check
+    return f"_{service}._tcp.{balancer.name.label}.{HOSTS_ZONE}"
+
+
+def write_targets_files(world: World, directory: Path) -> None:
+    """Write the targets files whose content has changed."""
+    contents: dict[str, list[object]] = {"empty": []}
+    for balancer in world.balancers.values():
+        if balancer.name.source == "file":
+            contents[balancer.name.label] = [
+                {
+                    "targets": [url(balancer.name.check, entry.value)],
+                    "labels": {"priority": str(entry.priority)},
+                }
+                for entry in balancer.listed
+            ]
+    for label, groups in contents.items():
+        path, text = directory / f"{label}.json", json.dumps(groups)
+        if not path.exists() or path.read_text() != text:
+            (directory / "new").write_text(text)
+            (directory / "new").replace(path)

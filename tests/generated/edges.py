@@ -1,0 +1,251 @@
+"""Stand-ins for the parts of dnslb that use epoll or threads, which need real time."""
+
+from __future__ import annotations
+
+import errno
+import json
+import math
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Any, Self
+from urllib.parse import parse_qsl, urlsplit
+
+import trio
+
+from dnslb.model.check_failure_reason import Reason
+from dnslb.model.monitor import Monitor
+from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
+from dnslb.sources.prober import result
+from dnslb.sources.prober.checks.cname import TargetResolver
+from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.result import CheckResult
+from tests.generated.scenario import internal_address, server_at
+from tests.generated.world import World
+
+SLOW_S = 0.3
+_FAILURES = {
+    "refused": result.failed_at_once(errno.ECONNREFUSED),
+    "unroutable": result.failed_at_once(errno.ENETUNREACH),
+    "error": CheckResult(False, Reason("status", status=503)),
+}
+
+
+class JumpingClock(trio.abc.Clock):
+    """Jumps to the next deadline whenever no task can run; twice as fast as trio's `MockClock`."""
+
+    _now = 0.0
+
+    def start_clock(self) -> None:
+        self._now = 0.0
+
+    def current_time(self) -> float:
+        return self._now
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        if deadline < math.inf:
+            self._now = max(self._now, deadline)
+        return 0
+
+
+async def run_without_thread(work: Callable[..., Any], *arguments: object, **_: object) -> Any:
+    """Replace `trio.to_thread.run_sync`; a thread would let simulated time run ahead."""
+    await trio.lowlevel.checkpoint()
+    return work(*arguments)
+
+
+class ImmediateThread:
+    """Replaces the thread of a `BackgroundCall`."""
+
+    def __init__(self, target: Callable[[], None], **_: object) -> None:
+        self.start = target
+
+    def join(self, timeout: float) -> None:
+        """Return at once, because `start` has done the work."""
+
+    def is_alive(self) -> bool:
+        return False
+
+
+class NoCertificates(TrustStore):
+    async def prepare(self) -> None:
+        await trio.lowlevel.checkpoint()
+
+
+@dataclass(eq=False)
+class _Check:
+    key: object
+    due: float = math.inf
+    result: CheckResult | None = None
+    delayed_s: float = 0.0
+    is_connected: bool = False
+    is_cancelled: bool = False
+    failure_so_far: CheckResult | None = None
+
+    def cancel(self) -> None:
+        self.is_cancelled = True
+
+
+class Checks:
+    """The prober's `CheckBackend`: takes each result from the world instead of a socket."""
+
+    held = backlog = 0
+    is_busy = False
+
+    def __init__(
+        self, world: World, nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]
+    ) -> None:
+        self._world, self._nursery, self._wake = world, nursery, wake
+        self._targets = TargetResolver(nursery)
+        self._running: list[_Check] = []
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._running.clear()
+
+    def start(self, key: object, monitor: Monitor, names: Collection[str]) -> _Check | CheckResult:
+        check = _Check(key)
+        if monitor.cname is not None:
+            self._nursery.start_soon(self._check_target, check, monitor)
+        elif self._connect(check, monitor, monitor.host) == 0:
+            return check.result
+        self._running.append(check)
+        return check
+
+    def _connect(self, check: _Check, monitor: Monitor, address: str) -> float:
+        """Set the check's result, and return how long it takes."""
+        server = server_at(address)
+        state = self._world.servers[server].state
+        check.result = (
+            result.SUCCESS if self._world.passes(monitor.protocol, server) else _FAILURES.get(state)
+        )
+        delay_s = (
+            math.inf if check.result is None else SLOW_S * (server in self._world.scenario.slow)
+        )
+        check.due = trio.current_time() + delay_s
+        return delay_s
+
+    async def _check_target(self, check: _Check, monitor: Monitor) -> None:
+        found = await self._targets.find(monitor)
+        if isinstance(found, CheckResult):
+            check.result, check.due = found, trio.current_time()
+        else:
+            self._connect(check, monitor, found.addresses[0])
+        self._wake()
+
+    async def wait(self) -> None:
+        await trio.sleep_until(min((check.due for check in self._running), default=math.inf))
+
+    def collect(self) -> list[tuple[object, CheckResult | None]]:
+        now, running = trio.current_time(), [one for one in self._running if not one.is_cancelled]
+        self._running = [check for check in running if check.due > now]
+        return [(check.key, check.result) for check in running if check.due <= now]
+
+    async def explain(self, *_: object, **__: object) -> str:
+        await trio.lowlevel.checkpoint()
+        return ""
+
+    def retain(self, places: Collection[tuple[str, int]], is_current: object) -> None:
+        self._targets.retain(places)
+
+
+class KubernetesApi:
+    """Replaces discovery's `ApiSession`: lists and watches the world's nodes and services."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._changed = trio.Event()
+        self._versions: list[dict[str, dict[str, Any]]] = [{}]
+
+    def follow_world(self) -> None:
+        """Store the objects of each selector as a new resource version."""
+        objects: dict[str, dict[str, Any]] = {}
+        for balancer in self._world.balancers.values():
+            label = balancer.name.label
+            if balancer.name.source == "service":
+                ingress = [{"ip": entry.value} for entry in balancer.listed]
+                label, service = (
+                    label.replace(".", "-"),
+                    {"status": {"loadBalancer": {"ingress": ingress}}},
+                )
+                objects[f"metadata.name={label}"] = {label: service}
+            elif balancer.name.source == "nodes":
+                objects[f"pool={label}"] = {
+                    f"{label}-{entry.server}": _node(entry.server, entry.value, entry.is_cordoned)
+                    for entry in balancer.listed
+                }
+        if objects != self._versions[-1]:
+            self._versions.append(objects)
+            self._changed.set()
+            self._changed = trio.Event()
+
+    def objects(self, call: Request, version: int) -> dict[str, Any]:
+        query = dict(parse_qsl(urlsplit(call.target).query))
+        selected = self._versions[version].get(
+            query.get("labelSelector") or query["fieldSelector"], {}
+        )
+        return {
+            name: {"metadata": {"name": name, "resourceVersion": str(version)}, **content}
+            for name, content in selected.items()
+        }
+
+    async def request(self, call: Request) -> ApiResponse:
+        await trio.sleep(0.01)
+        url = urlsplit(call.target)
+        query = dict(parse_qsl(url.query))
+        version, first = map(int, query.get("continue", f"{len(self._versions) - 1} 0").split())
+        items, end = list(self.objects(call, version).values()), first + int(query["limit"])
+        metadata = {
+            "resourceVersion": str(version),
+            "continue": f"{version} {end}" if items[end:] else "",
+        }
+        kind = "NodeList" if url.path.endswith("nodes") else "ServiceList"
+        page = {"kind": kind, "metadata": metadata, "items": items[first:end]}
+        return ApiResponse(200, json.dumps(page).encode())
+
+    async def open_watch(self, call: Request, since: str) -> _Watch:
+        await trio.sleep(0.01)
+        return _Watch(self, call, int(since))
+
+    async def wait_for_version(self, version: int) -> None:
+        while len(self._versions) <= version:
+            await self._changed.wait()
+
+    def disconnect(self) -> None:
+        """Do nothing, because there is no connection."""
+
+
+def _node(server: int, address: str, is_cordoned: bool) -> dict[str, Any]:
+    addresses = [
+        {"type": "InternalIP", "address": internal_address(server)},
+        {"type": "ExternalIP", "address": address},
+    ]
+    return {"spec": {"unschedulable": is_cordoned}, "status": {"addresses": addresses}}
+
+
+class _Watch:
+    is_long_lived = True
+
+    def __init__(self, api: KubernetesApi, call: Request, version: int) -> None:
+        self._api, self._call, self._version = api, call, version
+        self._events: list[dict[str, Any]] = []
+
+    async def next_line(self) -> bytes:
+        while not self._events:
+            await self._api.wait_for_version(self._version + 1)
+            old = self._api.objects(self._call, self._version)
+            self._version += 1
+            new = self._api.objects(self._call, self._version)
+            self._events = [
+                *({"type": "DELETED", "object": old[name]} for name in old if name not in new),
+                *(
+                    {"type": "MODIFIED" if name in old else "ADDED", "object": new[name]}
+                    for name in new
+                ),
+            ]
+        await trio.lowlevel.checkpoint()
+        return json.dumps(self._events.pop(0)).encode()
+
+    def close(self) -> None:
+        self._events.clear()

@@ -1,0 +1,308 @@
+"""Generates a scenario from a seed.
+
+Each scenario uses only a few kinds of names and steps, chosen at random ("swarm testing"), because
+many bugs need the same thing to happen several times, or need something else not to happen.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from dataclasses import replace
+
+from tests.generated.scenario import BARE_CHECKS, Name, Scenario, Step
+
+NAME_COUNTS = {
+    1: 12,
+    2: 14,
+    3: 14,
+    4: 8,
+    5: 6,
+    6: 6,  # with options-path, page checks slow down above 5 names per server
+    10: 6,
+    11: 8,  # and otherwise above 10
+    15: 2,
+    17: 3,  # BIND is read by a zone transfer from 16 names
+    20: 2,
+    21: 3,  # the status lists 20 names; 20 updates are pipelined
+    49: 0.5,
+    51: 1,  # 50 changes are reported together
+    99: 0.3,
+    101: 0.6,  # 100 alerts per kind, immediate rechecks and stored withdrawals
+    151: 0.3,
+    201: 0.3,  # 150 names per read; 200 changes per update, batch and probe
+    251: 0.3,  # above 250 names, the status is built less often
+}
+"""The weight of each number of names. Most numbers are on one side of a threshold in dnslb."""
+ZONE_COUNTS = {1: 20, 2: 8, 3: 2, 9: 1, 65: 0.3}
+"""Zone files are reloaded 8 at a time, and 64 zones are written at once."""
+SERVER_COUNTS = {2: 4, 3: 4, 4: 6, 6: 4, 8: 3, 26: 0.6, 100: 0.2}
+"""Kubernetes lists 25 nodes per page, and name servers accept 100 addresses per name."""
+SERVICE_CHECKS = ("tls", "dns", "redis", "postgres", "mysql", "smtp", "imap", "ssh", "ldap", "mqtt")
+SOURCES = {
+    "static": 8,
+    "table": 1,
+    "cname": 2,
+    "file": 3,
+    "host": 1,
+    "srv": 1,
+    "nodes": 1.5,
+    "service": 0.7,
+}
+WITH_PRIORITIES = ("static", "table", "cname", "file", "srv")
+THEMES = {
+    "failure": 3,
+    "all_down": 1,
+    "override": 2,
+    "reload": 3,
+    "restart": 3,
+    "provider_outage": 3,
+    "one_error": 1,
+    "refusal": 2,
+    "stale": 0.6,
+    "unknown": 0.4,
+    "approve": 0.5,
+}
+CLUSTER_THEMES = {"leader": 8, "cut": 4}
+
+
+def generate(seed: int) -> Scenario:
+    return _Generator(seed).scenario()
+
+
+class _Generator:
+    def __init__(self, seed: int) -> None:
+        self.seed = seed
+        self.random = random.Random(seed)
+        self.provider = self.pick({"bind": 4, "file": 2, "cloudflare": 2, "route53": 2})
+        self.members = self.pick({1: 6, 3: 1})
+        self.servers = list(range(1, self.pick(SERVER_COUNTS) + 1))
+        self.leftover = ""
+        if self.provider == "route53":
+            self.leftover = self.pick({"": 3, "stale-id": 1, "subzone": 1})
+        self.names = self.make_names()
+        self.new_servers = iter(range(len(self.servers) + 1, 200))
+
+    def pick(self, weights: dict):
+        return self.random.choices(list(weights), list(weights.values()))[0]
+
+    def chance(self, probability: float) -> bool:
+        return self.random.random() < probability
+
+    def scenario(self) -> Scenario:
+        ipv6_share = self.pick({0: 6, 0.4: 3, 1: 1})
+        slow_share = self.pick({0: 3, 0.5: 1})
+        numbers = range(1, len(self.servers) + 4)
+        return Scenario(
+            self.seed,
+            tuple(self.names),
+            tuple(self.make_steps()),
+            self.provider,
+            self.members,
+            self.pick({"wan": 6, "lan": 1}) if self.members > 1 else "wan",
+            ipv6=tuple(one for one in numbers if self.chance(ipv6_share)),
+            slow=tuple(one for one in numbers if self.chance(slow_share)),
+            guard=self.chance(0.6),
+            journal=self.chance(0.3),
+            transfers=self.provider != "bind" or self.chance(0.7),
+            leftover=self.leftover,
+        )
+
+    # ---------------------------------------------------------------------------------- names
+
+    def make_names(self) -> list[Name]:
+        count = self.pick(NAME_COUNTS)
+        zone_count = 1 if self.provider == "cloudflare" else self.pick(ZONE_COUNTS)
+        if len(self.servers) > 8:
+            count = min(count, 3)
+        elif zone_count > 3:
+            count = max(count, zone_count)
+        zones = ["example.org", *(f"z{number}.example" for number in range(1, zone_count))]
+        templates = [self.make_template() for _ in range(self.pick({1: 3, 2: 2, 4: 2}))]
+        is_same_servers = self.chance(0.3)
+        names = []
+        for number in range(count + self.pick({0: 2, 1: 2, 6: 1})):
+            template, zone = self.random.choice(templates), zones[number % zone_count]
+            in_subzone = self.leftover == "subzone" and zone == "example.org" and number < 4
+            name = replace(template, label=f"n{number}{'.eu' if in_subzone else ''}", zone=zone)
+            if number >= count:
+                name = replace(name, later=True, existing="none")
+            names.append(name if is_same_servers else self.with_servers(name))
+        return names
+
+    def make_template(self) -> Name:
+        source = self.pick(SOURCES)
+        checks = {"tcp": 2, "http": 2, "https": 1}
+        if source == "static":
+            checks |= dict.fromkeys(BARE_CHECKS, 2) | {"exec": 0.3, "none": 0.1}
+            checks |= dict.fromkeys(SERVICE_CHECKS, 0.15)
+        name = Name(
+            "",
+            (),
+            source=source,
+            check=self.pick(checks),
+            empty_source=source in ("file", "nodes", "service") and self.chance(0.4),
+            existing=self.pick({"none": 4, "same": 6, "other": 0.7}),
+            existing_ttl=self.pick({60: 3, 300: 1, 301: 1, 3600: 2}),
+            ttl=self.pick({0: 4, 30: 1, 60: 2}),
+            interval=self.pick({0: 6, 5: 1}),
+            down_after=self.pick({0: 10, 5: 1, 20: 0.5}),
+        )
+        if source != "cname":
+            policy = self.pick({"keep": 10, "all": 1, "fallback": 1, "none": 0.5})
+            name = replace(name, when_all_down=policy, min_published=self.pick({1: 12, 2: 1}))
+        return self.with_servers(name)
+
+    def with_servers(self, name: Name) -> Name:
+        count = min(len(self.servers), self.pick({1: 0.4, 2: 5, 3: 4, 4: 2}))
+        if len(self.servers) > 8 and name.source != "cname":
+            count = len(self.servers) - self.pick({0: 1, 1: 1})
+        chosen = self.random.sample(self.servers, count)
+        has_priorities = name.source in WITH_PRIORITIES and name.check not in BARE_CHECKS
+        cut = count - 1 if count > 1 and has_priorities and self.chance(0.3) else count
+        servers, standby = tuple(sorted(chosen[:cut])), tuple(chosen[cut:])
+        min_published = min(name.min_published, len(servers))
+        return replace(name, servers=servers, standby=standby, min_published=min_published)
+
+    # ---------------------------------------------------------------------------------- steps
+
+    def make_steps(self) -> Iterator[Step]:
+        themes = THEMES | (CLUSTER_THEMES if self.members > 1 else {})
+        chosen = [self.pick(themes) for _ in range(3)]
+        name = self.name()
+        if self.chance(0.1):
+            yield self.fail(name, wait=0)
+        if self.chance(0.3):
+            yield Step("start", wait=self.random.choice([0.5, 3, 7, 8, 9]))
+            yield self.fail(name)
+        else:
+            yield Step("start", wait=self.pick({None: 3, 25: 1}))
+        for _ in range(
+            2 if len(self.names) > 30 or self.members > 1 else self.random.randint(2, 4)
+        ):
+            yield from getattr(self, self.random.choice(chosen))(self.name())
+
+    def name(self) -> Name:
+        return self.random.choice([name for name in self.names if not name.later])
+
+    def server(self, name: Name) -> int:
+        return self.random.choice(name.servers)
+
+    def pause_s(self) -> float | None:
+        """Return a wait that often lets the next step overlap with the reaction to this one."""
+        return self.pick({None: 6, 0: 1, 0.1: 1, 1.1: 1, 3: 1, 12: 0.5})
+
+    def fail(self, name: Name, wait: float | None = None) -> Step:
+        how = self.pick({"refused": 5, "timeout": 2, "error": 1})
+        return Step("fail", self.server(name), how=how, wait=wait)
+
+    def failure(self, name: Name) -> Iterator[Step]:
+        yield (failure := self.fail(name, self.pause_s()))
+        if self.chance(0.7):
+            yield Step("recover", failure.server, wait=self.pause_s())
+
+    def all_down(self, name: Name) -> Iterator[Step]:
+        servers = [*name.servers, *name.standby][:5]
+        for server in servers:
+            yield Step("fail", server, how="refused", wait=self.pick({0: 3, 4: 1}))
+        yield Step("wait", wait=self.pick({None: 1, 8: 1}))
+        for server in self.random.sample(servers, len(servers)):
+            yield Step("recover", server, wait=self.pause_s())
+
+    def override(self, name: Name) -> Iterator[Step]:
+        action = self.pick({"drain": 5, "force-down": 1, "force-up": 1, "pause": 1})
+        if name.source == "nodes" and self.chance(0.7):
+            action = "cordon"
+        server = self.server(name)
+        yield Step("override", server, name.fqdn, action, self.pause_s())
+        yield from self.random.choice([self.failure, self.reload, self.restart])(self.name())
+        if self.chance(0.7):
+            yield Step("clear", server, name.fqdn, action, self.pause_s())
+
+    def reload(self, name: Name) -> Iterator[Step]:
+        if any(one.later for one in self.names) and self.chance(0.5):
+            yield Step("grow", wait=self.pause_s())
+            return
+        old = self.server(name)
+        new = next(self.new_servers) if self.chance(0.5) else self.random.choice(self.servers)
+        if self.chance(0.15):
+            yield Step("fail", new, how="refused", wait=0)
+        yield Step("replace", old, name.fqdn, str(new) if self.chance(0.7) else "", self.pause_s())
+        if self.chance(0.6):
+            yield Step("fail", old, how="refused")
+
+    def restart(self, name: Name) -> Iterator[Step]:
+        if self.chance(0.4):
+            yield self.fail(name, self.random.choice([0, 0.06, 0.3, 1.1]))
+        member = self.pick({"leader": 3, "follower": 1})
+        yield Step("stop", target=member, how=self.pick({"term": 1, "kill": 1}), wait=0)
+        if self.chance(0.4):
+            yield Step("recover", self.server(name), wait=0)
+        yield Step("start", wait=self.pause_s())
+        yield from self.failure(self.name())
+
+    def provider_fault(self) -> str:
+        return (
+            "reload"
+            if self.provider == "file"
+            else self.pick({"down": 2, "hang": 2, "deny": 2, "error": 1})
+        )
+
+    def provider_outage(self, name: Name) -> Iterator[Step]:
+        zone = name.zone if self.chance(0.4) else ""
+        yield Step("break", target=zone, how=self.provider_fault(), wait=self.pick({0: 2, 7: 1}))
+        yield self.fail(name, self.pick({None: 2, 3: 1, 15: 1}))
+        if self.chance(0.3):
+            yield from self.random.choice([self.failure, self.restart])(self.name())
+        yield Step("repair")
+
+    def one_error(self, name: Name) -> Iterator[Step]:
+        yield Step("glitch", how=self.pick({"deny": 2, "error": 1}), wait=0)
+        yield self.fail(name)
+
+    def refusal(self, name: Name) -> Iterator[Step]:
+        new = next(self.new_servers)
+        yield Step("refuse", new, name.fqdn, wait=0)
+        for one in dict.fromkeys([name, self.name()]):
+            old = self.server(one) if self.chance(0.4) else 0
+            yield Step("replace", old, one.fqdn, str(new), wait=0)
+        yield Step("wait", wait=self.random.choice([0.5, 2, 5, 15]))
+        yield from self.failure(self.random.choice([name, self.name()]))
+        if self.chance(0.5):
+            yield Step("repair")
+
+    def stale(self, name: Name) -> Iterator[Step]:
+        yield Step("freeze", target=name.zone, wait=0)
+        yield self.fail(name)
+        yield Step("repair")
+
+    def unknown(self, name: Name) -> Iterator[Step]:
+        servers = [*name.servers, *name.standby][:5]
+        for server in servers:
+            yield Step("fail", server, how="unroutable", wait=0)
+        yield Step("wait")
+        for server in servers:
+            yield Step("recover", server, wait=0)
+
+    def approve(self, name: Name) -> Iterator[Step]:
+        yield self.fail(name)
+        yield Step("approve")
+
+    def leader(self, name: Name) -> Iterator[Step]:
+        if self.chance(0.4):
+            yield Step("transfer", wait=self.pause_s())
+            yield from self.failure(name)
+            return
+        how = self.pick({"term": 1, "kill": 2, "isolate": 1})
+        yield Step("stop", target="leader", how=how, wait=self.pause_s())
+        yield from self.failure(name)
+        yield Step("start", wait=self.pause_s())
+
+    def cut(self, name: Name) -> Iterator[Step]:
+        yield Step("cut", how=self.pick({"down": 1, "hang": 1, "hang-writes": 1}), wait=0)
+        yield (failure := self.fail(name))
+        if self.chance(0.6):
+            yield Step("stop", target="leader", how="term", wait=0)
+            yield Step("start", wait=0)
+            yield Step("recover", failure.server)
+        yield Step("repair")

@@ -1,0 +1,201 @@
+"""The HTTP APIs of Cloudflare and Route 53 on the in-memory network, with the world's faults."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import deque
+from collections.abc import Mapping
+from urllib.parse import parse_qsl, unquote, urlsplit
+from xml.etree import ElementTree
+from xml.sax.saxutils import escape
+
+from tests.doubles.hosted import cloudflare, route53
+from tests.doubles.hosted.api import ZONE, Call, Rejected, Reply
+from tests.doubles.hosted.cloudflare_server import LimitedCloudflare
+from tests.generated.name_servers import ADDRESS_TYPES, RRsets, Zone
+from tests.generated.network import Socket
+from tests.generated.scenario import HOSTS_ZONE
+from tests.generated.world import World
+
+_ADDRESS_CHANGE = re.compile(rb"192\.0\.2\.\d+\b(?<!255)|2001:db8::\d|hosts\.test|\"deletes\"")
+
+
+class HostedService:
+    """Parses HTTP requests, injects faults, and passes the rest to `handle`."""
+
+    errors: Mapping[str, Reply]
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+
+    def zone_of(self, call: Call) -> str:
+        return ZONE
+
+    def handle(self, call: Call) -> Reply:
+        raise AssertionError("a subclass serves the API")
+
+    def respond(self, sock: Socket, buffer: bytearray) -> bytes | None:
+        if (call := _take_request(buffer)) is None:
+            return None
+        faults, writes = self.world.faults, call.method != "GET"
+        effect = faults.effect(sock.member, self.zone_of(call), writes=writes)
+        if faults.glitch and not effect and _ADDRESS_CHANGE.search(call.body):
+            effect, faults.glitch = faults.glitch, ""
+        if effect == "down":
+            sock.deliver(b"")
+        if effect in ("down", "hang"):
+            return b""
+        try:
+            reply = self.errors[effect] if effect else self.handle(call)
+        except Rejected as rejected:
+            reply = rejected.reply
+        body = (reply.body if isinstance(reply.body, str) else json.dumps(reply.body)).encode()
+        headers = {**reply.headers, "Content-Length": len(body)}
+        lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+        return f"HTTP/1.1 {reply.status} -\r\n{lines}\r\n".encode() + body
+
+
+def _take_request(buffer: bytearray) -> Call | None:
+    head, separator, rest = bytes(buffer).partition(b"\r\n\r\n")
+    first, *lines = head.decode().split("\r\n")
+    headers = dict(line.split(": ", 1) for line in lines)
+    size = int(headers.get("Content-Length", 0))
+    if not separator or len(rest) < size:
+        return None
+    del buffer[: len(head) + len(separator) + size]
+    method, target, _ = first.split()
+    url = urlsplit(target)
+    return Call(method, unquote(url.path), dict(parse_qsl(url.query)), headers, rest[:size])
+
+
+class Cloudflare(HostedService):
+    """The shared Cloudflare double, whose records are copied to a `Zone` after each write."""
+
+    errors = {  # noqa: RUF012 - never changed
+        "deny": cloudflare.FORBIDDEN,
+        "error": cloudflare.error(500, 10001, "Internal server error"),
+    }
+
+    def __init__(self, world: World, zone: Zone) -> None:
+        super().__init__(world)
+        servers = [f"ns1.{HOSTS_ZONE}", f"ns2.{HOSTS_ZONE}"]
+        listed = {"id": cloudflare.ZONE_ID, "name": ZONE, "name_servers": servers}
+        self._api = LimitedCloudflare(zones=[listed], clock=world.now)
+        self._zone = zone
+        for (name, rtype), (ttl, values) in zone.rrsets.items():
+            if rtype in ADDRESS_TYPES:
+                self._api.put(name, rtype, ttl, sorted(values))
+
+    def handle(self, call: Call) -> Reply:
+        for value in self.world.faults.refused_values:
+            if f'"{value}"'.encode() in call.body:
+                return cloudflare.error(400, 9003, f"Target {value} is not allowed.")
+        reply = self._api.reply_to(call)
+        if call.method != "GET":
+            rrsets = {key: one for key, one in self._zone.rrsets.items() if key[1] in ("SOA", "NS")}
+            for (name, rtype), (ttl, values) in self._api.rrsets().items():
+                texts = (f"{value}." if rtype == "CNAME" else value for value in values)
+                rrsets[name, rtype] = (300 if ttl == 1 else ttl, frozenset(texts))
+            self._zone.replace(rrsets)
+            del self._api.served[:], self._api.history[:]
+        return reply
+
+
+class Route53(HostedService):
+    """Route 53 with several zones, paging, atomic batches and five requests per second.
+
+    moto, which the provider's own tests use, is too slow for thousands of runs.
+    """
+
+    errors = {  # noqa: RUF012 - never changed
+        "deny": route53.DENIED,
+        "error": route53.error(500, "InternalFailure", "an internal error occurred"),
+    }
+
+    def __init__(self, world: World, zones: Mapping[str, Zone]) -> None:
+        super().__init__(world)
+        self.zones = {f"Z{number}": zone for number, zone in enumerate(zones.values())}
+        self._recent: deque[float] = deque(maxlen=5)
+
+    def zone_of(self, call: Call) -> str:
+        zone = self.zones.get([*call.path.split("/"), ""][3])
+        return zone.name if zone else "-"
+
+    def handle(self, call: Call) -> Reply:
+        if len(self._recent) == 5 and self.world.now() - self._recent[0] < 1:
+            return route53.error(400, "Throttling", "Rate exceeded")
+        self._recent.append(self.world.now())
+        match call.method, call.path.strip("/").split("/")[2:]:
+            case "GET", []:
+                listed = "".join(map(self._describe, self.zones))
+                return _xml("ListHostedZones", f"<HostedZones>{listed}</HostedZones>{_LAST_PAGE}")
+            case _, [zone_id, *_] if zone_id not in self.zones:
+                return route53.error(404, "NoSuchHostedZone", f"No hosted zone with ID: {zone_id}")
+            case "GET", [zone_id]:
+                return _xml("GetHostedZone", self._describe(zone_id))
+            case "GET", [zone_id, "rrset"]:
+                return _list_record_sets(self.zones[zone_id].rrsets, call.query)
+            case "POST", [zone_id, "rrset"]:
+                return self._change(self.zones[zone_id], call.body)
+        return route53.DENIED
+
+    def _describe(self, zone_id: str) -> str:
+        zone = self.zones[zone_id]
+        return (
+            f"<HostedZone><Id>/hostedzone/{zone_id}</Id><Name>{zone.name}.</Name>"
+            f"<ResourceRecordSetCount>{len(zone.rrsets)}</ResourceRecordSetCount></HostedZone>"
+        )
+
+    def _change(self, zone: Zone, body: bytes) -> Reply:
+        rrsets = dict(zone.rrsets)
+        for change in ElementTree.fromstring(body).iterfind(".//{*}Change"):
+            action, name, rtype, ttl = (
+                change.findtext(f".//{{*}}{tag}") for tag in ("Action", "Name", "Type", "TTL")
+            )
+            values = frozenset(value.text for value in change.iterfind(".//{*}Value"))
+            key, given = (name.removesuffix("."), rtype), (int(ttl), values)
+            old = rrsets.pop(key, None)
+            is_refused = action == "CREATE" and values & self.world.faults.refused_values
+            if is_refused or old != (given if action == "DELETE" else None):
+                return route53.error(400, "InvalidChangeBatch", f"[cannot {action} {name} {rtype}]")
+            if action == "CREATE":
+                rrsets[key] = given
+        zone.replace(rrsets, increments_serial=False)
+        info = "<ChangeInfo><Id>/change/C</Id><Status>PENDING</Status></ChangeInfo>"
+        return _xml("ChangeResourceRecordSets", info)
+
+
+_LAST_PAGE = "<IsTruncated>false</IsTruncated>"
+
+
+def _xml(operation: str, content: str) -> Reply:
+    return Reply(200, f"<{operation}Response>{content}</{operation}Response>")
+
+
+def _list_record_sets(rrsets: RRsets, query: Mapping[str, str]) -> Reply:
+    def order(key: tuple[str, str]) -> tuple[str, str]:
+        return ".".join(reversed(key[0].removesuffix(".").split("."))) + ".", key[1]
+
+    first = order((query["name"], query.get("type", ""))) if "name" in query else ("", "")
+    keys = sorted((key for key in rrsets if order(key) >= first), key=order)
+    size = min(300, int(query.get("maxitems", 300)))
+    listed = "".join(
+        f"<ResourceRecordSet><Name>{name}.</Name><Type>{rtype}</Type>"
+        f"<TTL>{rrsets[name, rtype][0]}</TTL><ResourceRecords>"
+        + "".join(
+            f"<ResourceRecord><Value>{escape(value)}</Value></ResourceRecord>"
+            for value in sorted(rrsets[name, rtype][1])
+        )
+        + "</ResourceRecords></ResourceRecordSet>"
+        for name, rtype in keys[:size]
+    )
+    rest = _LAST_PAGE
+    for name, rtype in keys[size : size + 1]:
+        rest = (
+            f"<IsTruncated>true</IsTruncated><NextRecordName>{name}.</NextRecordName>"
+            f"<NextRecordType>{rtype}</NextRecordType>"
+        )
+    return _xml(
+        "ListResourceRecordSets", f"<ResourceRecordSets>{listed}</ResourceRecordSets>{rest}"
+    )

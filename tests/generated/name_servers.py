@@ -1,0 +1,246 @@
+"""Zones in memory, and name servers for them.
+
+The primary accepts signed updates (RFC 2136) and transfers, and checks its update policy before
+the prerequisites, as BIND does.
+"""
+
+from __future__ import annotations
+
+import hmac
+import socket
+import struct
+from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
+
+import dns.flags
+import dns.message
+import dns.name
+import dns.opcode
+import dns.rcode
+import dns.rdata
+import dns.rdataclass
+import dns.rdatatype
+import dns.rrset
+import dns.tsig
+import dns.update
+import dns.zone
+from dns.rdatatype import RdataType
+
+from tests.generated.network import Socket
+from tests.generated.scenario import HOSTS_ZONE
+from tests.generated.world import World
+
+RRsets = Mapping[tuple[str, str], tuple[int, frozenset[str]]]
+"""The TTL and the values in zone file format, by name (without the final dot) and type."""
+KEY_SECRET = "c2VjcmV0IGZvciB0ZXN0cyBvbmx5LCAzMiBieXRlcyE="
+KEY = dns.tsig.Key("dnslb-key", KEY_SECRET)
+_KEY_NAME, _ALGORITHM = KEY.name.to_wire(), KEY.algorithm.to_wire()
+ADDRESS_TYPES = ("A", "AAAA", "CNAME")
+
+
+class Zone:
+    """``on_change`` is called with the old and the new records after each change."""
+
+    def __init__(self, name: str, servers: Iterable[str] = ("ns1", "ns2")) -> None:
+        self.name = name
+        self.on_change: Callable[[RRsets, RRsets], None] = lambda old, new: None
+        self.rrsets: RRsets = {
+            (name, "SOA"): _soa(1),
+            (name, "NS"): (300, frozenset(f"{one}.{HOSTS_ZONE}." for one in servers)),
+        }
+
+    def replace(self, rrsets: RRsets, *, increments_serial: bool = True) -> None:
+        old = self.rrsets
+        if rrsets != old:
+            if increments_serial:
+                (soa,) = old[self.name, "SOA"][1]
+                rrsets = {**rrsets, (self.name, "SOA"): _soa(int(soa.split()[2]) + 1)}
+            self.rrsets = rrsets
+            self.on_change(old, rrsets)
+
+    def to_text(self) -> str:
+        return "".join(
+            f"{name}. {ttl} IN {rtype} {value}\n"
+            for (name, rtype), (ttl, values) in self.rrsets.items()
+            for value in sorted(values)
+        )
+
+    def load(self, text: str) -> None:
+        zone = dns.zone.from_text(text, self.name, relativize=False)
+        rrsets = {
+            (_text(name), dns.rdatatype.to_text(one.rdtype)): (one.ttl, frozenset(map(str, one)))
+            for name, one in zone.iterate_rdatasets()
+        }
+        self.replace(rrsets, increments_serial=False)
+
+
+def _soa(serial: int) -> tuple[int, frozenset[str]]:
+    return 300, frozenset({f"ns1.{HOSTS_ZONE}. hostmaster.{HOSTS_ZONE}. {serial} 3600 600 86400 5"})
+
+
+def _text(name: dns.name.Name) -> str:
+    return name.to_text(omit_final_dot=True).lower()
+
+
+def values_at(rrsets: RRsets, name: str) -> set[str]:
+    """Return the addresses or the CNAME target at a name."""
+    found = (rrsets.get((name, rtype), (0, ()))[1] for rtype in ADDRESS_TYPES)
+    return {value.removesuffix(".") for values in found for value in values}
+
+
+@lru_cache(4096)
+def _record_wires(name: str, rtype: str, ttl: int, values: frozenset[str]) -> list[bytes]:
+    head = dns.name.from_text(name).to_wire() + struct.pack("!HHI", RdataType[rtype], 1, ttl)
+    rdatas = (dns.rdata.from_text("IN", rtype, value).to_wire() for value in sorted(values))
+    return [head + len(rdata).to_bytes(2) + rdata for rdata in rdatas]
+
+
+def _signed(message: bytes, request_tsig: bytes) -> bytes:
+    """Append a TSIG record to a response (RFC 8945 4.3); ``request_tsig`` is the request's."""
+    mac_at = len(_KEY_NAME) + 10 + len(_ALGORITHM) + 8
+    request_mac, timers = request_tsig[mac_at : mac_at + 34], request_tsig[mac_at - 8 : mac_at]
+    class_and_ttl, no_error = struct.pack("!HI", 255, 0), bytes(4)
+    variables = _KEY_NAME + class_and_ttl + _ALGORITHM + timers + no_error
+    mac = hmac.digest(KEY.secret, request_mac + message + variables, "sha256")
+    rdata = _ALGORITHM + timers + len(mac).to_bytes(2) + mac + message[:2] + no_error
+    record = _KEY_NAME + (250).to_bytes(2) + class_and_ttl + len(rdata).to_bytes(2) + rdata
+    return message[:10] + (1).to_bytes(2) + message[12:] + record
+
+
+class NameServer:
+    """Answers queries from ``zones``, which returns the records of a zone that it serves.
+
+    It assembles responses itself, because dnspython would take a fifth of the whole run's time.
+    """
+
+    def __init__(self, zones: Callable[[str], RRsets | None], *, is_resolver: bool = False) -> None:
+        self._zones = zones
+        self._flag = int(dns.flags.RA if is_resolver else dns.flags.AA)
+
+    def respond(self, sock: Socket, buffer: bytearray) -> bytes | None:
+        is_tcp = sock.type == socket.SOCK_STREAM
+        size = 2 + int.from_bytes(buffer[:2]) if is_tcp else len(buffer)
+        if len(buffer) < size:
+            return None
+        wire = bytes(buffer[2 if is_tcp else 0 : size])
+        del buffer[:size]
+        response = self._respond(sock, wire, is_tcp)
+        return len(response).to_bytes(2) + response if is_tcp and response else response
+
+    def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
+        labels, at = [], 12
+        while size := wire[at]:
+            labels.append(wire[at + 1 : at + 1 + size].decode().lower())
+            at += 1 + size
+        rtype, rdclass = struct.unpack_from("!HH", wire, at + 1)
+        question, additional = wire[12 : at + 5], wire[at + 5 :]
+        suffixes = (".".join(labels[first:]) for first in range(len(labels)))
+        zone = next((one for one in suffixes if self._zones(one) is not None), None)
+        flags, answer, authority = dns.rcode.REFUSED, [], []
+        if zone is not None and rdclass == dns.rdataclass.IN:
+            flags, answer, authority = self._answer(zone, ".".join(labels), RdataType(rtype).name)
+        if not is_tcp and sum(map(len, answer)) > 1000:
+            flags, answer = int(flags) | int(dns.flags.TC), []
+        flags = int(flags) | 0x8000 | wire[2] << 8 & 0x0100  # QR, and the query's RD
+        head = wire[:2] + struct.pack("!5H", flags, 1, len(answer), len(authority), 0)
+        message = b"".join([head, question, *answer, *authority])
+        tsig_at = additional.find(_KEY_NAME)
+        return message if tsig_at < 0 else _signed(message, additional[tsig_at:])
+
+    def _answer(self, zone: str, name: str, rtype: str) -> tuple[int, list[bytes], list[bytes]]:
+        """Return the flags and response code, the answer section and the authority section."""
+        rrsets = self._zones(zone)
+        if rtype in ("AXFR", "IXFR"):
+            return dns.rcode.REFUSED, [], []
+        keys = [key for key in ((name, rtype), (name, "CNAME")) if key in rrsets][:1]
+        if rtype == "ANY":
+            keys = [key for key in rrsets if key[0] == name]
+        if keys:
+            return (
+                self._flag,
+                [one for key in keys for one in _record_wires(*key, *rrsets[key])],
+                [],
+            )
+        exists = any(one == name or one.endswith(f".{name}") for one, _ in rrsets)
+        rcode = dns.rcode.NOERROR if exists else dns.rcode.NXDOMAIN
+        return self._flag | rcode, [], _record_wires(zone, "SOA", *rrsets[zone, "SOA"])
+
+
+class Primary(NameServer):
+    """The server that the provider ``bind`` updates, with the world's faults."""
+
+    def __init__(self, world: World, zones: Mapping[str, Zone]) -> None:
+        super().__init__(lambda name: zones[name].rrsets if name in zones else None)
+        self._world = world
+        self._writable = zones
+
+    def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
+        writes = dns.opcode.from_flags(int.from_bytes(wire[2:4])) == dns.opcode.UPDATE
+        effect = self._world.faults.effect(sock.member, "", writes=writes)
+        if effect == "down" and is_tcp:
+            sock.deliver(b"")
+        if effect in ("down", "hang"):
+            return b""
+        if not writes:
+            return super()._respond(sock, wire, is_tcp)
+        request = dns.message.from_wire(wire, keyring=KEY)
+        response = dns.message.make_response(request)
+        rcode = self._update(sock, request, _text(request.zone[0].name))
+        response.set_rcode(dns.rcode.from_text(rcode))
+        return response.to_wire()
+
+    def _answer(self, zone: str, name: str, rtype: str) -> tuple[int, list[bytes], list[bytes]]:
+        if rtype not in ("AXFR", "IXFR") or not self._world.scenario.transfers:
+            return super()._answer(zone, name, rtype)
+        rrsets = self._zones(zone)
+        soa = (zone, "SOA")
+        keys = [soa, *(key for key in rrsets if key != soa), soa]
+        return self._flag, [one for key in keys for one in _record_wires(*key, *rrsets[key])], []
+
+    def _update(self, sock: Socket, request: dns.update.UpdateMessage, zone: str) -> str:
+        """Apply an update completely or not at all, and return the response code."""
+        faults, old = self._world.faults, self._zones(zone)
+        effect = faults.effect(sock.member, zone, writes=True)
+        names = {_text(one.name) for one in request.update}
+        if effect == "deny" or not request.had_tsig or names & faults.refused_names:
+            return "REFUSED"
+        if unmet := _unmet_prerequisite(request, old):
+            return unmet
+        new = dict(old)
+        for change in request.update:
+            _apply(new, change)
+        if faults.glitch and any(values_at(old, name) != values_at(new, name) for name in names):
+            effect, faults.glitch = faults.glitch, ""
+        if effect or any(len(values) > 100 for _, values in new.values()):
+            return "REFUSED" if effect == "deny" else "SERVFAIL"
+        self._writable[zone].replace(new)
+        return "NOERROR"
+
+
+def _unmet_prerequisite(request: dns.update.UpdateMessage, rrsets: RRsets) -> str:
+    expected: dict[tuple[str, str], set[str]] = {}
+    for one in request.prerequisite:
+        name, rtype = key = _text(one.name), dns.rdatatype.to_text(one.rdtype)
+        exists = any(owner == name for owner, _ in rrsets) if rtype == "ANY" else key in rrsets
+        if one.deleting is None:
+            expected.setdefault(key, set()).update(map(str, one))
+        elif one.deleting == dns.rdataclass.ANY and not exists:
+            return "NXDOMAIN" if rtype == "ANY" else "NXRRSET"
+        elif one.deleting == dns.rdataclass.NONE and exists:
+            return "YXDOMAIN" if rtype == "ANY" else "YXRRSET"
+    is_met = all(rrsets.get(key, (0, None))[1] == values for key, values in expected.items())
+    return "" if is_met else "NXRRSET"
+
+
+def _apply(
+    rrsets: dict[tuple[str, str], tuple[int, frozenset[str]]], change: dns.rrset.RRset
+) -> None:
+    key = _text(change.name), dns.rdatatype.to_text(change.rdtype)
+    ttl, values = rrsets.pop(key, (0, frozenset()))
+    given = frozenset(map(str, change))
+    if change.deleting is None:
+        ttl, values = change.ttl, given if key[1] == "CNAME" else values | given
+    else:
+        values = values - given if change.deleting == dns.rdataclass.NONE else frozenset()
+    if values:
+        rrsets[key] = ttl, values

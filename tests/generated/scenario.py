@@ -1,0 +1,138 @@
+"""The description of one run: an installation, and the steps that happen to it.
+
+A scenario is plain data. Its `repr` omits defaults and is valid input for `parse`.
+"""
+
+from __future__ import annotations
+
+import ast
+from dataclasses import dataclass, fields
+from typing import Any
+
+HOSTS_ZONE = "hosts.test"
+"""The zone of the host names that endpoints, SRV records and NS records refer to."""
+FALLBACK = "203.0.113.99"
+FOREIGN = "203.0.113.7"
+"""An address that no load balancer lists."""
+BARE_CHECKS = ("bare", "bare-path", "bare-options")
+HTTP_CHECKS = (*BARE_CHECKS, "http", "https")
+HOSTED = ("cloudflare", "route53")
+
+
+class _Terse:
+    def __repr__(self) -> str:
+        given = [
+            f"{field.name}={getattr(self, field.name)!r}"
+            for field in fields(self)
+            if getattr(self, field.name) != field.default
+        ]
+        return f"{type(self).__name__}({', '.join(given)})"
+
+
+@dataclass(frozen=True, repr=False)
+class Name(_Terse):
+    """A load balancer. Servers are numbered from 1."""
+
+    label: str
+    servers: tuple[int, ...]
+    standby: tuple[int, ...] = ()
+    """Further servers, with priority 1."""
+    zone: str = "example.org"
+    source: str = "static"
+    """static, table, cname, file, host, srv, nodes or service."""
+    check: str = "tcp"
+    """A URL scheme, or one of `BARE_CHECKS`."""
+    empty_source: bool = False
+    """Whether the name has a second discovery source, which never lists anything."""
+    existing: str = "none"
+    """The records before the first start: none, same (as configured) or other."""
+    existing_ttl: int = 60
+    ttl: int = 0
+    interval: int = 0
+    down_after: int = 0
+    min_published: int = 1
+    when_all_down: str = "keep"
+    later: bool = False
+    """Whether only the step ``grow`` adds the name to the configuration."""
+
+    @property
+    def fqdn(self) -> str:
+        return f"{self.label}.{self.zone}"
+
+
+@dataclass(frozen=True, repr=False)
+class Step(_Terse):
+    """One event. `Runner` has a method for each action; a step that does not apply is skipped."""
+
+    action: str
+    server: int = 0
+    target: str = ""
+    """The name, zone or member that the action applies to."""
+    how: str = ""
+    wait: float | None = None
+    """The seconds until the next step; None waits until the oracle has nothing left to wait for."""
+
+
+@dataclass(frozen=True, repr=False)
+class Scenario(_Terse):
+    """An installation and its steps. ``seed`` decides task order, jitter and nonces."""
+
+    seed: int
+    names: tuple[Name, ...]
+    steps: tuple[Step, ...] = ()
+    provider: str = "bind"
+    members: int = 1
+    raft_profile: str = "wan"
+    ipv6: tuple[int, ...] = ()
+    """The servers with an IPv6 address."""
+    slow: tuple[int, ...] = ()
+    """The servers that take 0.3 s to respond to a check."""
+    guard: bool = False
+    """Whether the default withdrawal limit applies, instead of 100%."""
+    journal: bool = False
+    transfers: bool = True
+    """Whether BIND allows zone transfers."""
+    leftover: str = ""
+    """At Route 53: stale-id (of a deleted zone) or subzone (an undelegated eu.example.org)."""
+
+    @property
+    def zones(self) -> list[str]:
+        return sorted({name.zone for name in self.names})
+
+    def address(self, server: int) -> str:
+        return f"2001:db8::{server}" if server in self.ipv6 else f"192.0.2.{server}"
+
+    def value(self, name: Name, server: int) -> str:
+        """Return what ``name`` publishes for a server."""
+        return host_name(server) if name.source == "cname" else self.address(server)
+
+
+def host_name(server: int) -> str:
+    return f"s{server}.{HOSTS_ZONE}"
+
+
+def internal_address(server: int) -> str:
+    return f"10.0.0.{server}"
+
+
+def server_at(address: str) -> int:
+    """Return the number of the server with this public or internal address."""
+    return int(address.replace(":", ".").rpartition(".")[2])
+
+
+def record_type(value: str) -> str:
+    return "AAAA" if ":" in value else "A" if value[0].isdigit() else "CNAME"
+
+
+def parse(text: str) -> Scenario:
+    """Return the scenario whose `repr` is ``text``."""
+    classes = {one.__name__: one for one in (Scenario, Name, Step)}
+
+    def build(node: ast.expr) -> Any:
+        if isinstance(node, ast.Call):
+            return classes[node.func.id](**{one.arg: build(one.value) for one in node.keywords})
+        if isinstance(node, ast.Tuple):
+            return tuple(map(build, node.elts))
+        return ast.literal_eval(node)
+
+    return build(ast.parse(text.strip(), mode="eval").body)

@@ -1,0 +1,55 @@
+"""Reduces a failing scenario to a short one that fails in the same way."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import MISSING, fields, replace
+
+from tests.generated.scenario import Name, Scenario
+
+
+def shrink(scenario: Scenario, fails: Callable[[Scenario], bool], runs_max: int = 120) -> Scenario:
+    """Try simpler scenarios, at most ``runs_max``, and return the simplest that still ``fails``."""
+    tried = {scenario}
+    for simplify in (_fewer_names, _fewer_steps, _default_settings) * 2:
+        position = 0
+        while len(tried) <= runs_max and (candidates := list(simplify(scenario))[position:]):
+            candidate = candidates[0]
+            is_new = candidate not in tried
+            tried.add(candidate)
+            if is_new and fails(candidate):
+                scenario = candidate
+                position = 0 if simplify is _fewer_names else position
+            else:
+                position += 1
+    return scenario
+
+
+def _fewer_names(scenario: Scenario) -> Iterator[Scenario]:
+    names, size = scenario.names, len(scenario.names)
+    while (size := size // 2) and size * 16 > len(names):
+        for first in range(0, len(names), size):
+            rest = names[:first] + names[first + size :]
+            if any(not name.later for name in rest):
+                yield replace(scenario, names=rest)
+
+
+def _fewer_steps(scenario: Scenario) -> Iterator[Scenario]:
+    steps = scenario.steps
+    for index in reversed(range(len(steps))):
+        yield replace(scenario, steps=steps[:index] + steps[index + 1 :])
+
+
+def _default_settings(scenario: Scenario) -> Iterator[Scenario]:
+    for one in fields(Scenario):
+        if (
+            one.default is not MISSING
+            and one.name != "steps"
+            and getattr(scenario, one.name) != one.default
+        ):
+            yield replace(scenario, **{one.name: one.default})
+    for one in fields(Name):
+        if one.default is not MISSING and one.name not in ("zone", "later"):
+            names = tuple(replace(name, **{one.name: one.default}) for name in scenario.names)
+            if names != scenario.names:
+                yield replace(scenario, names=names)

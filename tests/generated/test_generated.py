@@ -1,0 +1,62 @@
+"""Runs the assembled daemon on generated scenarios; see `docs/internals/testing.md`.
+
+``DNSLB_SEEDS=5000-5999`` replaces the default seeds.
+"""
+
+from __future__ import annotations
+
+import ast
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.generated.generator import generate
+from tests.generated.scenario import parse
+
+HERE = Path(__file__).parent
+DEFAULT_SEEDS, LONG_SEEDS = range(1, 41), range(0)
+SEEDS_PER_TEST = 20
+
+
+def parts(seeds: range) -> list[str]:
+    chunks = (seeds[at : at + SEEDS_PER_TEST] for at in range(0, len(seeds), SEEDS_PER_TEST))
+    return [f"{chunk[0]}-{chunk[-1]}" for chunk in chunks]
+
+
+def selected_seeds() -> list[object]:
+    if chosen := os.environ.get("DNSLB_SEEDS"):
+        first, _, last = chosen.partition("-")
+        return parts(range(int(first), int(last or first) + 1))
+    long = (pytest.param(part, marks=pytest.mark.long) for part in parts(LONG_SEEDS))
+    return [*parts(DEFAULT_SEEDS), *long]
+
+
+def require_pass(*arguments: str) -> None:
+    command = [sys.executable, "-m", "tests.generated", *arguments]
+    result = subprocess.run(
+        command, cwd=HERE.parent.parent, capture_output=True, text=True, check=False
+    )
+    if result.returncode != 0:
+        pytest.fail(result.stdout + result.stderr, pytrace=False)
+
+
+@pytest.mark.timeout(1200)  # Shortening a failed scenario takes many runs.
+@pytest.mark.parametrize("seeds", selected_seeds())
+def test_failed_address_leaves_dns_or_raises_a_critical_alert(seeds: str):
+    require_pass(seeds, "--shrink=1")
+
+
+def test_printed_scenario_parses_to_the_same_scenario():
+    for scenario in map(generate, range(20)):
+        assert parse(repr(scenario)) == scenario
+
+
+@pytest.mark.parametrize("module", ["scenario", "generator", "world", "oracle", "runner"])
+def test_oracle_and_generator_share_no_code_with_the_product(module: str):
+    nodes = list(ast.walk(ast.parse((HERE / f"{module}.py").read_text())))
+    imported = [node.module for node in nodes if isinstance(node, ast.ImportFrom)]
+    imported += [one.name for node in nodes if isinstance(node, ast.Import) for one in node.names]
+    assert not [name for name in imported if name.startswith("dnslb")]
