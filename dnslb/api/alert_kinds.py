@@ -65,6 +65,10 @@ class Kind(StrEnum):
     RAFT_COPY = Entry("raft-copy", "cloned member", CRITICAL + WARNING, "host",
         "A process runs on an outdated copy of a member's state directory.",
         "Stop the copy. Do not remove the member.")
+    RAFT_CLOCK = Entry("raft-clock", "member clocks differ", WARNING, "host",
+        "The clocks of two members differ by more than 10 s, so a timed override or pause can "
+        "expire early or late after a leader change.",
+        "Synchronize the members' clocks with NTP.")
     CONFIG_DIFFERS = Entry("config-differs", "configuration mismatch", WARNING, "host",
         "Members have different load balancers, agents or limits.",
         "Give all members the same configuration, and reload them.", steps="compare-configuration")

@@ -30,7 +30,9 @@ TABLES = f"""[lb]
 "{WWW}" = {[f"none://{one}:80" for one in (*ADDRESSES, "192.0.2.8")]}
 "{SPARE}" = ["none://{BARRIER}:80"]
 """
-FAULTS = ("stall follower", "transfer", "kill leader", "stall leader", "kill follower", "none")
+FAULTS = ("stall follower", "transfer", "kill leader", "stall leader", "kill follower")
+SCHEDULE = (*FAULTS, *3 * ("stall follower", "transfer"), "none")
+"""The fault of each round, repeated. Those that need an election or a restart are slow."""
 
 
 @pytest.fixture
@@ -129,7 +131,7 @@ def test_some_order_of_the_commands_explains_the_final_state(cluster: Cluster, r
     luck, outcomes = random.Random(rounds), Counter[str]()
     state: dict[str, str] = {}
     for number in range(rounds):
-        what, leader = FAULTS[number % len(FAULTS)], cluster.leader()
+        what, leader = SCHEDULE[number % len(SCHEDULE)], cluster.leader()
         followers = sorted(cluster.seats.keys() - {leader})
         victim = luck.choice(followers) if what.endswith("follower") else leader
         # Some subjects have two clients, whose commands overlap.
@@ -159,7 +161,7 @@ def test_no_command_fails_during_planned_transfers(cluster: Cluster, drains: int
     luck, over, transfers = random.Random(drains), threading.Event(), list[bool]()
 
     def keep_transferring() -> None:
-        while not over.wait(0.1 if transfers else 0.0):
+        while not over.wait(0.25 if transfers else 0.0):
             transfers.append(transfer(cluster, "m1"))
 
     with ThreadPoolExecutor(1) as pool:

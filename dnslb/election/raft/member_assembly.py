@@ -37,6 +37,7 @@ from dnslb.election.raft.lost_database_rewrite import (
     hand_over_on_directory_conflict,
 )
 from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peer_clocks import CLOCK
 from dnslb.election.raft.peer_messages import (
     ClusterProgressMessage,
     LeaderAlerts,
@@ -438,6 +439,8 @@ class RaftElection:
         """
         if path == STAMP:
             return self.router.answer_stamp_query(parameters)
+        if path == CLOCK:
+            return self.status.clocks.answer()
         if path == PROBE:
             return await self.successors.answer(parameters)
         if path in LOCAL_QUERY_PATHS:

@@ -15,6 +15,7 @@ import trio
 from msgspec import Meta
 
 from dnslb.api.alert_kinds import Kind, PeerKind
+from dnslb.election.raft.peer_clocks import CLOCK
 from dnslb.election.raft.peer_messages import ALERT_FACTS, ALERTS_MAX, Alert
 from dnslb.errors import CommandRefused
 from dnslb.model.status import NO_FACTS, AlertFacts, Severity
@@ -29,7 +30,7 @@ PROBE = "own-probe"
 """The query path that asks a member to probe the DNS providers; see `successor_probes`."""
 FEATURES = "own-features"
 """The path of the query for the optional messages that a member understands."""
-LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES))
+LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES, CLOCK))
 ASK_EVERY_S = 5.0
 SHOWN_MAX = 3
 

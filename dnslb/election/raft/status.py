@@ -24,6 +24,7 @@ from dnslb.election.raft.handshake import ConnectionFailure, summarize_failures
 from dnslb.election.raft.lease import WAN
 from dnslb.election.raft.log import RaftServer, majority
 from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peer_clocks import PeerClocks
 from dnslb.election.raft.peer_messages import (
     ALERT_FACTS,
     ALERTS_MAX,
@@ -360,6 +361,7 @@ class ClusterStatus:
         self._send = forwarding.send
         self.liveness = PeerLiveness(node, clock, forwarding.send)
         self.inquiries = PeerPoller(me.id, forwarding.query_member)
+        self.clocks = PeerClocks(me.id, clock, forwarding.query_member)
         self._leader_alerts: tuple[str, _AlertsByKey] = ("", {})
         self._alerts_predate_term = False
         # The leader whose alerts are shown, and the keys of those alerts.
@@ -384,7 +386,7 @@ class ClusterStatus:
         self._no_tolerance_alert: AlertText | None = None
         self._firing_subjects: dict[Kind | PeerKind, set[str]] = {}
         # The kinds of alert that can be evaluated only over a connection to their subject.
-        self._peer_kinds: set[str] = {DIGEST, REFUSED}
+        self._peer_kinds: set[str] = {DIGEST, REFUSED, Kind.RAFT_CLOCK}
         # For each unreachable member, the alert that was last shown about it.
         self._unreachable: dict[str, AlertText] = {}
         # The digest of this member's dnslb configuration; a reload may change it.
@@ -558,13 +560,15 @@ class ClusterStatus:
                 skips = SETTLE_UPDATES
 
     async def poll_peers(self) -> None:
-        """Poll the peers for their local alerts and configuration differences, until cancelled."""
+        """Poll the peers for their alerts, configurations and clocks, until cancelled."""
         while True:
             await trio.sleep(ASK_EVERY_S)
             peers = self._node.transport.peers
             software = {peer: known for peer, known in self._software.items() if peer in peers}
             digests = {peer: known.digest for peer, known in software.items()}
-            await self.inquiries.poll(digests, self.digest)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.clocks.poll, digests)
+                await self.inquiries.poll(digests, self.digest)
 
     def _update_alerts(self, alerts: Alerts) -> None:
         member, now = self._node.member, self._clock.now().mono
@@ -727,6 +731,7 @@ class ClusterStatus:
             self._refusals.pop(gone, None)
         self._member_since = {one: self._member_since.get(one, now) for one in members}
         self._add_config_alerts(rows, members)
+        rows.update(((Kind.RAFT_CLOCK, one), text) for one, text in self.clocks.alerts())
         for one in member.configuration.members:
             if one.id == self._me.id:
                 continue

@@ -1,0 +1,67 @@
+"""Compares this member's wall clock with those of its peers, to warn if they differ."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import suppress
+
+import trio
+
+from dnslb.election.raft.alert_text import AlertText
+from dnslb.errors import CommandRefused
+from dnslb.net.clock import Clock
+
+CLOCK = "own-clock"
+"""The path of the query for a member's wall clock. Older releases reject it."""
+OFFSET_S_MAX = 10.0
+"""A larger difference noticeably moves the expiry of overrides when the leader changes."""
+
+
+class PeerClocks:
+    """Measures the offset of each peer's wall clock. ``ask`` sends a query as ``(peer, path)``."""
+
+    def __init__(self, me: str, clock: Clock, ask: Callable[[str, str], Awaitable[bytes]]) -> None:
+        self._me = me
+        self._clock = clock
+        self._ask = ask
+        # By peer, the seconds by which its clock is certainly ahead; negative if it is behind.
+        self._offsets_s: dict[str, float] = {}
+
+    def answer(self) -> bytes:
+        """Return the response to a peer's `CLOCK` query."""
+        return repr(self._clock.now().wall).encode()
+
+    async def poll(self, peers: Collection[str]) -> None:
+        """Measure the offsets of ``peers``, and forget all others."""
+        self._offsets_s = {peer: s for peer, s in self._offsets_s.items() if peer in peers}
+        async with trio.open_nursery() as nursery:
+            for peer in peers:
+                nursery.start_soon(self._measure, peer)
+
+    async def _measure(self, peer: str) -> None:
+        sent_wall = self._clock.now().wall
+        with suppress(CommandRefused, ValueError):
+            theirs = float(await self._ask(peer, CLOCK))
+            if math.isfinite(theirs):
+                # The peer read its clock at some time during the query, however long that took.
+                nearest = min(max(theirs, sent_wall), self._clock.now().wall)
+                self._offsets_s[peer] = theirs - nearest
+
+    def alerts(self) -> Iterator[tuple[str, AlertText]]:
+        """Yield each member whose clock is off, with its alert."""
+        off = {p: s for p, s in sorted(self._offsets_s.items()) if abs(s) > OFFSET_S_MAX}
+        if 1 < len(off) == len(self._offsets_s):
+            peer = min(off)
+            yield self._me, _alert(self._me, peer, -off[peer])
+        else:
+            yield from ((peer, _alert(peer, self._me, s)) for peer, s in off.items())
+
+
+def _alert(member: str, other: str, ahead_s: float) -> AlertText:
+    return AlertText(
+        "warning",
+        f"the clock of {member} is {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'} "
+        f"that of {other}, so overrides and pauses may expire at the wrong time",
+        f"synchronize the clocks of {member} and {other} with NTP",
+    )

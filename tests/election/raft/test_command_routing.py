@@ -1,0 +1,138 @@
+"""Commands reach the leader across leader changes, stamped with the time at which they began."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from dnslb.election.raft.command_routing import STAMP
+from dnslb.election.raft.peer_clocks import PeerClocks
+from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, StoreError
+from dnslb.model.command_stamp import Stamp
+from dnslb.model.operator_commands import Command, CommandRecord
+from dnslb.net.clock import FakeClock
+from tests.election.raft.daemons import RaftDaemon, raft_cluster
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+
+async def issue(daemon: RaftDaemon) -> Command:
+    return Command("drain", ("x",), "eve", id="1", stamp=await daemon.member.router.stamp(0.0, 5))
+
+
+def make_older(daemon: RaftDaemon) -> None:
+    """Make the member reject the query for a stamp, as older releases do."""
+
+    def refuse(parameters: object) -> bytes:
+        raise CommandRefused(f"unknown load balancer {STAMP}")
+
+    daemon.member.router.answer_stamp_query = refuse  # type: ignore[method-assign]
+    daemon.member.router._stamp_here = lambda age_s: None  # type: ignore[method-assign,assignment,return-value]
+
+
+async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_path: Path) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        await trio.sleep(0.5)
+        b = made.daemons["b"].member
+        ask, delays_s = b._forwarding.forward_query, [3.0]
+
+        async def stall_once(leader: str, path: str, parameters: dict[str, str]) -> bytes:
+            await trio.sleep(delays_s.pop() if delays_s else 0.0)
+            return await ask(leader, path, parameters)
+
+        b._forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
+        began_us = (a.clock.now().boot - 7.0) * 1e6
+        stamp = await b.router.stamp(7.0, 10)
+        assert stamp is not None
+        assert stamp.issued_us == pytest.approx(began_us, abs=10_000)
+
+
+async def test_command_waits_out_a_transfer_and_runs_once(tmp_path: Path) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        await trio.sleep(0.5)
+        command, a.works = await issue(a), 5.0
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(a.member.elector.hand_over, "b")
+            await trio.sleep(0.1)
+            for daemon in made.daemons.values():
+                nursery.start_soon(daemon.member.perform, command, 30)
+        assert [len(made.daemons[name].performed) for name in "abc"] == [0, 3, 0]
+
+
+async def test_refusal_is_not_retried_under_a_steady_leader(tmp_path: Path) -> None:
+    async with raft_cluster(tmp_path, "b") as (made, _):
+        await trio.sleep(0.5)
+        with trio.fail_after(1), pytest.raises(CommandRefused, match=r"^not this one$"):
+            await made.daemons["b"].member.perform(Command("drop", ("x",), "eve"), 30)
+
+
+@pytest.mark.parametrize("successor", ["current", "older", "none"])
+async def test_unanswered_command_goes_only_to_a_leader_that_recognizes_retries(
+    tmp_path: Path, successor: str
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        await trio.sleep(0.5)
+        b, c = made.daemons["b"], made.daemons["c"]
+        command = await issue(b)
+        a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
+        if successor == "current":
+            assert (await b.member.perform(command, 30)).ok
+            assert b.performed + c.performed == [command]
+            return
+        if successor == "older":
+            make_older(b)
+            make_older(c)
+        else:
+            await made.shut(c)
+        with pytest.raises(CommandInDoubt, match="may or may not have been applied"):
+            await b.member.perform(command, 10)
+        assert b.performed + c.performed == []
+
+
+async def test_command_without_a_leader_fails_at_its_timeout(tmp_path: Path) -> None:
+    async with raft_cluster(tmp_path, "b") as (made, a):
+        await made.shut(a)
+        await trio.sleep(3)
+        b, began = made.daemons["b"].member, trio.current_time()
+        with pytest.raises(NoLeader, match="nothing was changed"):
+            await b.perform(Command("sync", (), "eve"), 20)
+        assert 20 <= trio.current_time() - began < 22
+        assert await b.router.stamp(0.0, 1) is None
+
+
+async def test_command_validated_before_another_was_stored_is_not_proposed(tmp_path: Path) -> None:
+    async with raft_cluster(tmp_path) as (_, a):
+        record = CommandRecord(1, Stamp(0, "1-a", 0), "1", "resume", (), None, "eve")
+        await a.member.store.propose((record,))
+        with pytest.raises(StoreError, match="nothing was changed"):
+            await a.member.store.propose((record._replace(id="2"),))
+
+
+async def test_every_member_names_the_one_whose_clock_is_off(tmp_path: Path) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        clocks = made.daemons["b"].member.status.clocks
+        clocks._clock = FakeClock(wall_at=a.clock.now().wall - trio.current_time() - 3585)
+        await trio.sleep(8)
+        for daemon in made.daemons.values():
+            assert [key for key in daemon.rows if key[0] == "raft-clock"] == [("raft-clock", "b")]
+        assert "the clock of b is 3585 s behind that of a" in a.rows["raft-clock", "b"]
+        clocks._clock = a.clock
+        await trio.sleep(8)
+        assert not any(("raft-clock", "b") in daemon.rows for daemon in made.daemons.values())
+
+
+@pytest.mark.parametrize("response", [None, b"nan", b"<html>"])
+async def test_slow_or_invalid_response_is_not_a_clock_difference(
+    autojump_clock: MockClock, response: bytes | None
+) -> None:
+    async def ask(peer: str, path: str) -> bytes:
+        read = clocks.answer()
+        await trio.sleep(60)
+        return response or read
+
+    clocks = PeerClocks("a", FakeClock(), ask)
+    await clocks.poll(["b"])
+    assert not [*clocks.alerts()]
