@@ -36,13 +36,17 @@ def reduce_changes(
     counts = range(likely, len(additions))
     withdraws = any(change.withdrawn for change in changes)
     for count in (0, *counts) if withdraws else counts:
-        parts = [_with_additions(change, additions[:count]) for change in changes]
-        parts = [p for p in parts if p.added or p.withdrawn]
-        if all(p.after is None or p.after.values for p in parts) and (
-            not withdraws or is_enough(parts)
-        ):
+        parts = _nonempty_parts(changes, additions[:count])
+        if parts and (not withdraws or is_enough(parts)):
             return parts
     return list(changes)
+
+
+def _nonempty_parts(changes: Sequence[Change], allowed: Sequence[str]) -> list[Change]:
+    """Return ``changes`` with only the ``allowed`` additions; none if that empties an RRset."""
+    parts = [_with_additions(change, allowed) for change in changes]
+    parts = [part for part in parts if part.added or part.withdrawn]
+    return parts if all(part.after is None or part.after.values for part in parts) else []
 
 
 def _with_additions(change: Change, allowed: Sequence[str]) -> Change:

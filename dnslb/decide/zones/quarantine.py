@@ -133,12 +133,8 @@ class RefusalQuarantine:
         """
         whole = _group_into_write_units(changes)
         self.retain_only(whole)
-        if self._address_refusals:
-            pending = {one for change in changes for one in change.added}
-            self._address_refusals = Counter({a: self._address_refusals[a] for a in pending})
-        units = {unit: some for unit, some in whole.items() if unit.name not in skipped}
-        for unit in units.keys() & (self._refused.keys() | self._withdrawal_batch_max.keys()):
-            units[unit] = reduce_changes(units[unit], self._address_refusals, is_enough)
+        units = self._reduce_suspects(whole, is_enough)
+        units = {unit: some for unit, some in units.items() if unit.name not in skipped}
         blocked = {u for u in units if self._blockers_of(units[u])} if self._blockers else set()
         chosen = self._urgent_withdrawals(units, blocked, now)
         if not chosen and not self.is_backing_off(now):
@@ -146,6 +142,16 @@ class RefusalQuarantine:
         self._reduced -= set(chosen)
         self._reduced |= {unit for unit in chosen if units[unit] != whole[unit]}
         return [change for unit in chosen for change in units[unit]]
+
+    def _reduce_suspects(self, whole: _Units, is_enough: IsEnough) -> _Units:
+        """Reduce each change that was part of a refused write to the part to try next."""
+        if self._address_refusals:
+            pending = {one for some in whole.values() for change in some for one in change.added}
+            self._address_refusals = Counter({a: self._address_refusals[a] for a in pending})
+        units = dict(whole)
+        for unit in self._refused.keys() | self._withdrawal_batch_max.keys():
+            units[unit] = reduce_changes(whole[unit], self._address_refusals, is_enough)
+        return units
 
     def _urgent_withdrawals(
         self, units: _Units, blocked: Collection[RRsetKey], now: Now

@@ -65,11 +65,6 @@ async def unless_denied(request: Awaitable[T]) -> T | None:
         return None
 
 
-def _gives_address(name: str, record: ServiceRecord) -> bool:
-    # A slash marks a vendor's alias type.
-    return record.name == name and (record.rtype in MANAGED_RTYPES or "/" in record.rtype)
-
-
 class Candidate(NamedTuple):
     """A zone that could hold a name."""
 
@@ -78,6 +73,23 @@ class Candidate(NamedTuple):
     is_private: bool = False
     is_undelegated: bool = False
     """Whether the zone is public, but known not to be delegated to."""
+
+
+def _without_delegating_parents(zones: Sequence[Candidate]) -> list[Candidate]:
+    """Drop the public zones above a delegated one, because they do not serve its names."""
+    cut = max((len(z.name) for z in zones if not (z.is_private or z.is_undelegated)), default=0)
+    return [z for z in zones if z.is_private or len(z.name) >= cut]
+
+
+def _longest_served(zones: Sequence[Candidate]) -> list[Candidate]:
+    zones = [z for z in zones if not z.is_undelegated] or zones
+    longest = max(len(z.name) for z in zones)
+    return [z for z in zones if len(z.name) == longest]
+
+
+def _has_addresses(name: str, records: Iterable[ServiceRecord]) -> bool:
+    # A slash marks a vendor's alias type.
+    return any(r.name == name and (r.rtype in MANAGED_RTYPES or "/" in r.rtype) for r in records)
 
 
 class ZoneChooser:
@@ -95,30 +107,26 @@ class ZoneChooser:
         self,
         name: str,
         zones: Sequence[Candidate],
-        read: Callable[[Candidate], Awaitable[Sequence[ServiceRecord] | None]],
+        read: Callable[[Candidate], Awaitable[Sequence[ServiceRecord]]],
     ) -> list[Candidate]:
         """Return the zone for ``name``, or several of one name if nothing tells them apart.
 
         ``read`` returns a zone's records at the name and at the ownership marker, and possibly
-        others; None if access is denied. In order of preference, the result is the zone in which
+        others; none if access is denied. In order of preference, the result is the zone in which
         dnslb already manages the name, the only zone with its records, or the longest match that is
         not an undelegated public zone.
         """
-        # A public zone does not serve the names of a subzone that is delegated.
-        cut = max((len(z.name) for z in zones if not (z.is_private or z.is_undelegated)), default=0)
-        zones = [z for z in zones if z.is_private or len(z.name) >= cut]
+        zones = _without_delegating_parents(zones)
         zones = [z for z in zones if z.name == self._zone_of.get(name)] or zones
         if len(zones) == 1:
             return zones
-        records = {zone: await read(zone) or () for zone in zones}
+        records = {zone: await read(zone) for zone in zones}
         listing = [z for z in zones if self._marker_lists(name, z.name, records[z])]
-        holding = [z for z in zones if any(_gives_address(name, r) for r in records[z])]
+        holding = [z for z in zones if _has_addresses(name, records[z])]
         for preferred in (listing, holding):
             if len(preferred) == 1:
                 return preferred
-        zones = [z for z in zones if not z.is_undelegated] or zones
-        longest = max(len(z.name) for z in zones)
-        return [z for z in zones if len(z.name) == longest]
+        return _longest_served(zones)
 
     def _marker_lists(self, name: str, zone: str, records: Iterable[ServiceRecord]) -> bool:
         """Return whether the zone's ownership marker is ours and lists ``name`` as managed."""

@@ -144,12 +144,15 @@ class HostedZones:
         if len(usable) != 1:
             await self.zones_named(zone, DENIED_AGE_S_MAX)  # One of them may be gone by now.
             raise ProviderRefusal(f"{_ambiguity(found)} (until then, dnslb cannot choose one)")
-        if zone not in self._hosted_zones or self._hosted_zones[zone].id != usable[0].id:
-            self._hosted_zones[zone] = usable[0]
-        if len(found) > 1 and usable[0].id not in self._logged_choices:
-            self._logged_choices.add(usable[0].id)
-            log.warning("%s. Until then, dnslb updates %s", _ambiguity(found), usable[0].id)
+        self._use(usable[0], found)
         return self._hosted_zones[zone]
+
+    def _use(self, zone: HostedZone, namesakes: Sequence[HostedZone]) -> None:
+        if zone.name not in self._hosted_zones or self._hosted_zones[zone.name].id != zone.id:
+            self._hosted_zones[zone.name] = zone
+        if len(namesakes) > 1 and zone.id not in self._logged_choices:
+            self._logged_choices.add(zone.id)
+            log.warning("%s. Until then, dnslb updates %s", _ambiguity(namesakes), zone.id)
 
     async def _zones_in_use(self, zones: Sequence[HostedZone]) -> list[HostedZone]:
         """Return the one of these namesakes that dnslb uses, or those with an ownership marker."""
@@ -189,13 +192,20 @@ class HostedZones:
         has_namesake = len(public) - len(parents) > 1
         for parent in parents:
             for cut in set(ancestors(zone.name, parent.name)) - {one.name for one in parents}:
-                hosts = await self._values(parent, cut, "NS")
-                if hosts and cut == zone.name and has_namesake:
-                    own = await unless_denied(self.name_servers_of(zone)) or ()
-                    hosts = [one for one in hosts if codec.unescape_name(one) in own]
-                if hosts or hosts is None:
+                if await self._may_delegate(parent, cut, zone if has_namesake else None):
                     return False
         return bool(parents)
+
+    async def _may_delegate(self, parent: HostedZone, cut: str, to: HostedZone | None) -> bool:
+        """Return whether ``parent`` has NS records at ``cut``, or may not be read.
+
+        If ``to`` is a zone named ``cut``, the records must name one of its servers.
+        """
+        hosts = await self._values(parent, cut, "NS")
+        if hosts and to is not None and to.name == cut:
+            own = await unless_denied(self.name_servers_of(to)) or ()
+            return any(codec.unescape_name(one) in own for one in hosts)
+        return hosts is None or bool(hosts)
 
     async def calls_to_read_zone(self, zone: str) -> int:
         used = await self.hosted_zone(zone)
