@@ -281,6 +281,7 @@ class Call:
 
     def __init__(self, house: House, next_call: ReadLease | WriteLease) -> None:
         self.house, self.next_call, self.town = house, next_call, house.town
+        self.run = house.run
         self.over = False
 
     def begin(self, now: Now) -> None:
@@ -321,7 +322,8 @@ class Call:
         self._answer(answer_s, lost, lambda: self.written(stored))
 
     def _answer(self, seconds: float, lost: bool, act: Callable[[], None]) -> None:
-        if not lost and not self.house.cut_off:
+        # A response to a killed process must not reach the one that replaced it.
+        if not lost and not self.house.cut_off and self.house.run == self.run:
             self.house.later(seconds, act)
 
     def _ends(self) -> LeaseElection | None:

@@ -59,7 +59,7 @@ class TestStanding:
             "holderIdentity": "a_1",
             "leaseDurationSeconds": 15,
             "acquireTime": micro_time(WALL + 25),
-            "renewTime": micro_time(WALL + 25),
+            "renewTime": micro_time(WALL + 25 + 2e-6),
             "leaseTransitions": 7,
             "strategy": "OldestEmulationVersion",
         }

@@ -32,8 +32,8 @@ def run(plan: Plan, kind: type[Town] = Town) -> Town:
 # The first run that fails without the rule. They were searched for, and `SEEDS` holds them all: a
 # rule that gets lost is noticed by the runs below, too.
 CAUGHT: dict[type[LeaseElection], int] = {
-    ablations.CountsFromAnswer: 337,
-    ablations.CountsUnknown: 85,
+    ablations.CountsFromAnswer: 1424,
+    ablations.CountsUnknown: 315,
     ablations.TrustsRecorded: 25,
     ablations.EmptyIsReleased: 4,
     ablations.WaitsOnce: 0,
@@ -42,9 +42,10 @@ CAUGHT: dict[type[LeaseElection], int] = {
     ablations.KnowsItselfByIdentity: 2,
     ablations.RenewsAfterGivingUp: 125,
     ablations.KeepsRightAfterRelease: 0,
-    ablations.NoRoomForDrift: 361,
+    ablations.NoRoomForDrift: 1533,
 }
-SEEDS = sorted({*range(100), *CAUGHT.values()})
+EDITED_TO_LOOK_RELEASED = 546
+SEEDS = sorted({*range(100), *CAUGHT.values(), EDITED_TO_LOOK_RELEASED})
 
 
 @pytest.mark.parametrize(

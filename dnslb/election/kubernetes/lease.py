@@ -346,11 +346,25 @@ class LeaseElection:
         own_s = self.timing.duration_s
         if found is None or record is None:
             return self._free_at
-        if record.is_released and own_s > RELEASED_S:
+        if record.is_released and record == self.record:
+            return self._free_at  # Only the metadata has changed.
+        if self._is_released_by_holder(found, record) and own_s > RELEASED_S:
             return at + spread_s
         if self._is_handed_to_us(found, record):
             return at
         return max(self._free_at, at + max(record.duration_s, own_s) + spread_s)
+
+    def _is_released_by_holder(self, found: KubernetesObject, record: LeaseRecord) -> bool:
+        """Return whether this version is a release, as far as the preceding one can confirm it.
+
+        A release writes a new ``acquireTime``, unlike edits of the holder and the duration. It also
+        keeps the term, unlike a restored backup of an earlier release.
+        """
+        before = self.record
+        if before is None or self._object is None or self._object.uid != found.uid:
+            return record.is_released
+        is_new = record.acquired != before.acquired and record.transitions >= before.transitions
+        return record.is_released and is_new
 
     def _is_handed_to_us(self, found: KubernetesObject, record: LeaseRecord) -> bool:
         """Return whether the previous holder has handed the Lease over to this process.
@@ -423,6 +437,9 @@ class LeaseElection:
                 # Use different values, because a Lease with equal times and a duration of 1 s looks
                 # released.
                 record = replace(record, acquired=micro_time(0), renewed=time)
+        if step != "release" and record.acquired == record.renewed:
+            # Equal times are reserved for releases, so that no edit of other fields resembles one.
+            record = replace(record, renewed=micro_time(now.wall + 2e-6))
         return WriteLease(step, self._object, record, self._request_timeout_s(now.boot))
 
     def _request_timeout_s(self, at: float) -> float:
