@@ -24,6 +24,7 @@ from tests.system import daemons
 from tests.system.daemons import Process
 from tests.system.network import HERE, Place
 from tests.system.ports import free_port
+from tests.system.releases import Release
 from tests.system.stage import Endpoint
 from tests.system.waiting import leading, wait_for
 
@@ -44,9 +45,13 @@ class Seat:
         self.place = place
         self.home = directory
         self.address = f"{place.host}:{free_port()}"
+        # Chosen once: `free_port` cycles, and would in time return a stopped member's Raft port.
+        self.metrics_port = free_port()
         self.socket = directory / f"{name}.sock"
         self.log_file = directory / f"{name}.log"
-        self.process: Process | None = None
+        self.process: Process | subprocess.Popen[bytes] | None = None
+        self.release: Release | None = None
+        """The earlier release that the next process runs, instead of this one."""
 
     @property
     def log(self) -> str:
@@ -107,7 +112,8 @@ class Cluster:
             f'election = "raft"\nraft-profile = "{profile}"\n'
             f'instance-identifier = "{seat.name}"\n'
             f'raft-address = "{seat.address}"\nraft-dir = "{self.directory}"\n'
-            f'control-socket = "{seat.socket}"\nverify-servers = "off"\nport = {free_port()}\n'
+            f'control-socket = "{seat.socket}"\nverify-servers = "off"\n'
+            f"port = {seat.metrics_port}\n"
             f"zone-sync-interval-upload = 0.05\n{tls}"
             f"{self.publisher.replace('{member}', seat.name)}\n"
             f"{self.tables or (lb if self.endpoints else '')}"
@@ -120,6 +126,9 @@ class Cluster:
         with seat.log_file.open("ab") as log:
             words = ["-cfg", str(self.configure(seat)), *flags]
             environ = {**os.environ, "MEMBER": name}
+            if seat.release is not None:
+                seat.process = seat.release.start(*words, stderr=log, environ=environ)
+                return seat
             seat.process = Process(*words, stderr=log, mood=mood, place=seat.place, environ=environ)
         return seat
 

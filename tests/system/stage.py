@@ -20,6 +20,7 @@ from dnslbctl.client import Client, Failed
 from tests.patience import PATIENCE_S, looks
 from tests.system.daemons import Process, ctl
 from tests.system.network import HERE, Place
+from tests.system.releases import Release
 
 CLI = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
 CTL = (sys.executable, "-m", "dnslbctl")
@@ -102,7 +103,7 @@ class Stage:
         self.socket = directory / "s.sock"
         self.config = directory / "dnslb.toml"
         self.endpoints = [Endpoint() for _ in range(endpoints)]
-        self.process: Process | None = None
+        self.process: Process | subprocess.Popen[bytes] | None = None
         self.zone.parent.mkdir()
         (directory / "state").mkdir()
         self.zone.write_text(ZONE)
@@ -128,9 +129,11 @@ class Stage:
             f'[lb."www.example.org"]\nendpoints = [\n{rows}\n]\n{options}\n'
         )
 
-    def start(self, *flags: str) -> None:
+    def start(self, *flags: str, release: Release | None = None) -> None:
+        """Start the daemon, or that of an earlier ``release``, and wait until it responds."""
+        start = Process if release is None else release.start
         with (self.directory / "log").open("ab") as log:
-            self.process = Process("-cfg", str(self.config), *flags, stderr=log)
+            self.process = start("-cfg", str(self.config), *flags, stderr=log)
         self.wait(self._answers)
 
     def stop(self, number: int = signal.SIGTERM) -> int:

@@ -1,0 +1,95 @@
+"""Earlier releases of dnslb, extracted from the repository's history and run as real processes.
+
+They use this environment's dependencies, so the tests need no download.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import subprocess
+import sys
+import tarfile
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+import pytest
+
+from tests.patience import PATIENCE_S
+from tests.system.daemons import EXIT_S_MAX, ROOT
+
+COMMITS = {
+    "0.1.0": "38db680afdb754b9d439c61960b9e21bbed5b949",
+    "0.2.0": "609826d633105a214cafe0bb8d732d3fcb61cd97",
+    "0.3.0": "a519aa5a867145ecf2eeaba191f822d77529a1b4",
+    # This later release also reports its version as 0.3.0.
+    "0.3.0+099c6309": "099c6309929f1be13a6b08f4131d7258ff392fdb",
+}
+"""The commit of each earlier release, oldest first."""
+PREVIOUS = list(COMMITS)[-1]
+
+# Applies the same allowances for a busy machine as `daemons.steady` and `daemons.become`.
+_DAEMON = f"""
+import dataclasses, importlib, sys
+main, timings = map(importlib.import_module, (sys.argv.pop(1), sys.argv.pop(1)))
+timings.PROFILES["wan"] = dataclasses.replace(
+    timings.WAN, election_s_min=4.0, election_s_max=6.0, lease_s=4.0
+)
+importlib.import_module("dnslb.daemon.process").EXIT_S_MAX = {EXIT_S_MAX}
+main.cli()
+"""
+
+
+@dataclass(frozen=True)
+class Release:
+    """An earlier release, whose packages are in ``directory``."""
+
+    name: str
+    directory: Path
+
+    @property
+    def version(self) -> str:
+        """The version that the release reports."""
+        return self.name.partition("+")[0]
+
+    def start(
+        self, *argv: str, stderr: IO[bytes], environ: Mapping[str, str] = os.environ
+    ) -> subprocess.Popen[bytes]:
+        """Start the release's daemon."""
+        modules = ("dnslb.cli.main", "dnslb.election.raft.lease")
+        if self.name == "0.1.0":
+            modules = ("dnslb.daemon.main", "dnslb.election.raft.timings")
+        # With -c and -m, Python imports from the working directory first.
+        command = [sys.executable, "-c", _DAEMON, *modules, *argv]
+        return subprocess.Popen(
+            command, cwd=self.directory, env=environ, stdin=subprocess.DEVNULL, stderr=stderr
+        )
+
+    def ctl(self, socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
+        """Run the release's ``dnslbctl``."""
+        command = [sys.executable, "-m", "dnslbctl", "--socket", str(socket), *argv]
+        return subprocess.run(
+            command,
+            cwd=self.directory,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_S,
+            check=False,
+        )
+
+
+def extract(name: str, parent: Path) -> Release:
+    """Extract a release below ``parent``, once; skip the test if the history does not have it."""
+    directory = parent / f"release-{name}"
+    if not directory.exists():
+        git = ["git", "-c", "safe.directory=*", "archive", COMMITS[name], "dnslb", "dnslbctl"]
+        done = subprocess.run(git, cwd=ROOT, capture_output=True, check=False)
+        if done.returncode:
+            pytest.skip(f"release {name} needs a full Git clone: {done.stderr.decode().strip()}")
+        with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
+            archive.extraction_filter = lambda member, _: member  # The archive is our own.
+            archive.extractall(directory)
+    return Release(name, directory)

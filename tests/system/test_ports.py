@@ -1,0 +1,16 @@
+"""The test stages never give one port to two listeners."""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+
+from tests.system.raft_stage import Cluster
+
+
+def test_restarted_member_never_gets_the_raft_port_of_a_stopped_one(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path)
+    raft_ports = {int(seat.address.rpartition(":")[2]) for seat in cluster.seats.values()}
+    for _ in range(250):
+        config = tomllib.loads(cluster.configure(cluster["m1"]).read_text())
+        assert config["port"] not in raft_ports

@@ -1,0 +1,191 @@
+"""Upgrades, rollbacks and mixed clusters with the real programs of every earlier release."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from dnslb import __version__
+from tests.patience import PATIENCE_S, looks
+from tests.system.grounds import BindGround
+from tests.system.named import StartNamed
+from tests.system.raft_stage import Cluster
+from tests.system.releases import COMMITS, PREVIOUS, Release, extract
+from tests.system.stage import Stage
+
+WWW = "www.example.org"
+USAGE_ERROR = 2
+Ctl = Callable[..., subprocess.CompletedProcess[str]]
+
+
+@pytest.fixture
+def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Release:
+    return extract(request.param, tmp_path_factory.getbasetemp())
+
+
+@pytest.fixture
+def stage(tmp_path: Path) -> Iterator[Stage]:
+    made = Stage(tmp_path, endpoints=6)
+    made.more = "port = 0"
+    made.configure()
+    yield made
+    made.close()
+
+
+def command(ctl: Ctl, *argv: str) -> None:
+    """Run a command, retrying while there is no lease or the members are still connecting."""
+    for in_time in looks():
+        if (done := ctl(*argv)).returncode == 0:
+            return
+        assert done.returncode != USAGE_ERROR, done.stderr
+        assert in_time, done.stderr
+
+
+def facts(overrides: Any) -> set[tuple[object, ...]]:
+    """Return what every release must keep of each override."""
+    return {
+        tuple(one[key] for key in ("kind", "lb", "reason", "by", "created_at", "expires_at"))
+        for one in overrides
+    }
+
+
+def octets(*numbers: int) -> set[str]:
+    return {f"192.0.2.{number}" for number in numbers}
+
+
+@pytest.mark.parametrize(
+    "release",
+    [pytest.param(name, marks=() if name == PREVIOUS else pytest.mark.long) for name in COMMITS],
+    indirect=True,
+)
+def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
+    stage: Stage, release: Release
+) -> None:
+    old_ctl = partial(release.ctl, stage.socket)
+
+    def restart(to: Release | None) -> None:
+        """Restart with another release, which must keep all overrides and leave DNS unchanged."""
+        overrides, zone = facts(stage.json("overrides")), stage.answer()
+        assert stage.stop() == 0
+        stage.start(release=to)
+        stage.wait(lambda: facts(stage.json("overrides")) == overrides)
+        stage.wait_answer(*zone)
+
+    stage.start(release=release)
+    stage.wait_answer(*"123456")
+    command(old_ctl, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    command(old_ctl, "force-up", "192.0.2.6", "--reason", "broken check", "--for", "1h")
+    stage.endpoints[5].down()
+    stage.wait_answer(*"23456")
+    command(old_ctl, "pause", WWW, "--reason", "dns work")
+
+    restart(None)
+    assert f"dnslb {__version__} starting" in stage.log
+    assert "dns work" in stage.ctl("overrides").stdout
+    command(old_ctl, "resume", WWW)
+    # The records are still ours, so neither change needs an approval.
+    stage.endpoints[1].down()
+    stage.wait_answer(*"3456")
+    command(stage.ctl, "drain", "192.0.2.3", "--reason", "disk")
+    stage.wait_answer(*"456")
+
+    if release.name == "0.1.0":
+        # It cannot read newer state, and must exit without changing anything.
+        assert stage.stop() == 0
+        files = (stage.zone, *(stage.directory / "state").glob("state*"))
+        before = [file.read_bytes() for file in files]
+        with (stage.directory / "log").open("ab") as log:
+            stage.process = release.start("-cfg", str(stage.config), stderr=log)
+        assert stage.process.wait(PATIENCE_S) == 1
+        assert [file.read_bytes() for file in files] == before
+        return
+    restart(release)
+    stage.endpoints[1].up()
+    command(stage.ctl, "clear", "192.0.2.3")
+    stage.wait_answer(*"23456")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", COMMITS, indirect=True)
+def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
+    make_cluster: Callable[..., Cluster], named: StartNamed, tmp_path: Path, release: Release
+) -> None:
+    ground = BindGround(tmp_path, named)
+    cluster = make_cluster(publisher=ground.toml, endpoints=6)
+
+    def on(name: str) -> Ctl:
+        """Return the client of the release that the member runs."""
+        seat = cluster[name]
+        return (
+            partial(seat.release.ctl, seat.socket) if seat.release else partial(cluster.ctl, name)
+        )
+
+    def wait_dns(*numbers: int) -> None:
+        cluster.wait(lambda: ground.values(WWW) == octets(*numbers))
+
+    def lead(name: str) -> None:
+        command(on("m2"), "raft", "leadership_transfer_to_server", name, cluster[name].address)
+        cluster.wait(lambda: cluster.status(name)["role"] == "leader")
+
+    def fail_over(*numbers: int) -> None:
+        """Check that the leader withdraws a failed endpoint, and publishes it again."""
+        cluster.endpoints[5].down()
+        wait_dns(*numbers)
+        cluster.endpoints[5].up()
+        wait_dns(*numbers, 6)
+
+    def restart(name: str, to: Release | None) -> None:
+        """Restart a member with another release; all members must then have the same overrides."""
+        overrides = facts(cluster.json(cluster.leader(), "overrides"))
+        assert overrides
+        assert cluster.stop(name) == 0
+        cluster[name].release = to
+        cluster.start(name)
+        cluster.wait_ready(name)
+        cluster.wait(lambda: cluster.status(name)["leader"] is not None)
+        for one in cluster.seats:
+            cluster.wait(lambda one=one: facts(cluster.json(one, "overrides")) == overrides)
+
+    for seat in cluster.seats.values():
+        seat.release = release
+    cluster.form()
+    wait_dns(1, 2, 3, 4, 5, 6)
+    foreign = ground.foreign()
+    command(on("m2"), "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    wait_dns(2, 3, 4, 5, 6)
+
+    # An old leader with a new follower.
+    restart("m3", None)
+    lead("m1")
+    expected = [release.version, release.version, __version__]
+    cluster.wait(lambda: versions(cluster, "m3") == expected)
+    command(on("m3"), "drain", "192.0.2.2", "--reason", "disk")
+    fail_over(3, 4, 5)
+
+    # A new leader with old followers.
+    lead("m3")
+    command(on("m1"), "clear", "192.0.2.2")
+    command(on("m3"), "force-down", "192.0.2.3", "--reason", "corrupt", "--for", "1h")
+    fail_over(2, 4, 5)
+
+    restart("m2", None)
+    # Members can roll back to 0.1.0 individually only while one of them still runs it.
+    if release.name != "0.1.0":
+        restart("m1", None)
+        command(on("m1"), "force-up", "192.0.2.4", "--reason", "broken check", "--for", "1h")
+        fail_over(2, 4, 5)
+    for name in ("m3", "m2", "m1"):
+        restart(name, release)
+    command(on("m1"), "clear", "192.0.2.3")
+    fail_over(2, 3, 4, 5)
+    assert ground.foreign() == foreign
+
+
+def versions(cluster: Cluster, name: str) -> list[str]:
+    members = cluster.json(name, "members")
+    return [one["version"] for one in sorted(members, key=lambda one: one["id"])]
