@@ -33,7 +33,14 @@ def test_invariants_hold_over_random_event_sequences(part: int) -> None:
         assert walk(seed, STEPS).records, "all that lives is published in the end"
 
 
-@pytest.mark.long
-def test_invariants_hold_over_many_long_random_event_sequences() -> None:
-    for seed in range(1000, 3000):
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(range(1000, 1020), marks=pytest.mark.long),
+        pytest.param(range(1020, 3000), marks=pytest.mark.soak),
+    ],
+    ids=("some", "many"),
+)
+def test_invariants_hold_over_many_long_random_event_sequences(seeds: range) -> None:
+    for seed in seeds:
         assert walk(seed, 600).records

@@ -146,8 +146,9 @@ def test_omitting_any_safety_rule_breaks_an_invariant(rule: str) -> None:
     run(replace(whole, lazy_disks=0, forgets_names=False, takes_copies=False))
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("part", range(40))
+@pytest.mark.parametrize(
+    "part", [pytest.param(n, marks=pytest.mark.soak if n else pytest.mark.long) for n in range(40)]
+)
 def test_invariants_hold_in_many_long_runs_with_random_faults(part: int) -> None:
     for plan in plans(10_000 + part * 100, 100, 40.0):
         run(replace(plan, copies=plan.seed % 4 == 2))

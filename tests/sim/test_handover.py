@@ -202,7 +202,9 @@ def random_failures(seed, share, outcome=DOWN):
 
 
 @pytest.mark.parametrize("share", [0.3, 0.5, 0.7, 0.9])
-@pytest.mark.parametrize("seeds", [1, pytest.param(40, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "seeds", [1, pytest.param(10, marks=pytest.mark.long), pytest.param(40, marks=pytest.mark.soak)]
+)
 def test_provider_that_fails_at_random_does_not_bounce_the_leadership(share, seeds):
     for seed in range(seeds):
         world = simulate(World(random_failures(seed, share)), 900, failures_every_s=30)

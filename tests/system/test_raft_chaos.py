@@ -181,7 +181,7 @@ def test_dns_answers_stay_correct_under_random_failures(theatre: Theatre) -> Non
     conclude(chaos)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_dns_answers_stay_correct_under_ten_minutes_of_random_failures(theatre: Theatre) -> None:
     """Each run with another seed, which stands in its output."""
     seed = time.time_ns()

@@ -45,7 +45,7 @@ def use_of(cluster: Cluster, name: str) -> Use:
     )
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_resource_use_levels_off_during_an_hour_of_changes(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:

@@ -123,7 +123,10 @@ def _have_reached(steersmen: list[Steersman], counts: list[int]) -> bool:
     return all(one.acknowledged >= count for one, count in zip(steersmen, counts, strict=True))
 
 
-@pytest.mark.parametrize("rounds", [5, pytest.param(300, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "rounds",
+    [5, pytest.param(30, marks=pytest.mark.long), pytest.param(300, marks=pytest.mark.soak)],
+)
 def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> None:
     """Of the leader, of a follower, of all at once."""
     luck = random.Random(rounds)

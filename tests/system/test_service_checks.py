@@ -20,8 +20,6 @@ from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
 from tests.patience import PATIENCE_S
 from tests.system.service_servers import Server, program, running
 
-pytestmark = pytest.mark.long
-
 CHECKS = 20
 LINES_PER_CHECK = {
     "redis": 0,

@@ -51,11 +51,14 @@ def test_omitting_any_lease_rule_allows_two_writers(model: type[LeaseModel]) -> 
         run(model, seed, nodes)
 
 
-@pytest.mark.long
+@pytest.mark.parametrize(
+    "count",
+    [pytest.param(1000, marks=pytest.mark.long), pytest.param(6000, marks=pytest.mark.soak)],
+)
 @pytest.mark.parametrize("model", MODELS)
 @pytest.mark.parametrize("nodes", STEPS)
 def test_thousands_of_random_histories_never_have_two_writers(
-    model: type[LeaseModel], nodes: int
+    model: type[LeaseModel], nodes: int, count: int
 ) -> None:
-    for seed in range(10_000, 16_000):
+    for seed in range(10_000, 10_000 + count):
         run(model, seed, nodes)
