@@ -1,6 +1,8 @@
-"""Handles invisible Unicode characters that are legitimate in text that operators enter."""
+"""Text helpers that the daemon and dnslbctl share: plurals, lists and invisible characters."""
 
 from __future__ import annotations
+
+from collections.abc import Sequence, Sized
 
 JOINERS = frozenset("\u00ad\u200c\u200d").union(map(chr, range(0xE0020, 0xE0080)))
 """The soft hyphen, the zero-width joiners (Persian, Indic scripts, emoji) and the tag characters of
@@ -13,3 +15,25 @@ _WITHOUT = dict.fromkeys(map(ord, JOINERS))
 
 def without_joiners(text: str) -> str:
     return text if text.isascii() else text.translate(_WITHOUT)
+
+
+def join_limited(values: Sequence[str], most: int = 6) -> str:
+    """Join up to ``most`` values with commas, and summarize the rest as "and N more".
+
+    A single remaining value is listed too, since that is as short as "and 1 more". A CNAME target
+    loses its trailing dot, which would read as the end of a sentence.
+    """
+    most += len(values) == most + 1
+    shown = ", ".join([value.removesuffix(".") for value in values[:most]])
+    if len(values) <= most:
+        return shown if values else "nothing"
+    return f"{shown} and {len(values) - most} more"
+
+
+def is_or_are(things: Sized) -> str:
+    """Return "is" or "are" to agree with the number of ``things``."""
+    return "is" if len(things) == 1 else "are"
+
+
+def plural(count: int, noun: str) -> str:
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

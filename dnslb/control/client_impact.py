@@ -7,7 +7,7 @@ from itertools import islice
 
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
-from dnslb.decide.explanations import join_limited, plural
+from dnslb.api.text import join_limited, plural
 from dnslb.model.health import DOWN
 from dnslb.model.status import LoadBalancerView, Status
 

@@ -6,10 +6,15 @@ Nothing here affects DNS.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence, Sized
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from sys import intern
 
+from dnslb.api.text import (
+    is_or_are as is_or_are,  # noqa: PLC0414
+    join_limited as join_limited,  # noqa: PLC0414
+    plural as plural,  # noqa: PLC0414
+)
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import Verdict
@@ -405,28 +410,6 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
         f"put its zone file in the file-dir directory as {zone}.zone or db.{zone}, or list "
         "the file in file-zones"
     )
-
-
-def join_limited(values: Sequence[str], most: int = 6) -> str:
-    """Join up to ``most`` values with commas, and summarize the rest as "and N more".
-
-    A single remaining value is listed too, since that is as short as "and 1 more". A CNAME target
-    loses its trailing dot, which would read as the end of a sentence.
-    """
-    most += len(values) == most + 1
-    shown = ", ".join([value.removesuffix(".") for value in values[:most]])
-    if len(values) <= most:
-        return shown if values else "nothing"
-    return f"{shown} and {len(values) - most} more"
-
-
-def is_or_are(things: Sized) -> str:
-    """Return "is" or "are" to agree with the number of ``things``."""
-    return "is" if len(things) == 1 else "are"
-
-
-def plural(count: int, noun: str) -> str:
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
 def format_time(wall: float) -> str:

@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from dnslb.decide.alert_list import AlertList
 from dnslb.decide.alerts import wording
-from dnslb.decide.alerts.failover_blocked import BlockedFailoverAlerts
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
+from dnslb.decide.failover_alerts import BlockedFailoverAlerts
 from dnslb.decide.failover_watchdog import FailoverWatchdog
 from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.store_client import StoreClient
