@@ -1062,3 +1062,12 @@ def test_page_that_stays_down_returns_to_its_interval() -> None:
     )
     world.run_until(800)
     assert len([at for at in world.starts[PAGE_MONITOR] if 695 < at < 795]) == 10
+
+
+def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retried() -> None:
+    world = World(
+        monitor_list(PAGE_MONITOR, tcp(1)), lambda _, at: (REFUSED if at < 35 else SUCCESS, 0.01)
+    )
+    world.run_until(40)
+    assert len([at for at in world.starts[PAGE_MONITOR] if 5 < at < 35]) == 3
+    assert first_vote_at(world, 0, UP, 35) < 35.5
