@@ -66,7 +66,7 @@ def written(site: SurveyedName) -> tuple[str, dict[str, object]]:
     ("greeting", "scheme", "keys"),
     [
         pytest.param(RECORDED["ssh"][1], "ssh", QUIET, id="ssh"),
-        pytest.param(RECORDED["smtp"][1], "smtp", QUIET, id="smtp"),
+        pytest.param(RECORDED["smtp"][1], "smtp", {"interval": 10}, id="smtp"),
         pytest.param(RECORDED["imap"][1], "imap", QUIET, id="imap"),
         pytest.param(RECORDED["mysql"][1], "mysql", {}, id="mysql"),
         pytest.param(b"220 FTP\r\n", "tcp", {**QUIET, "expect-text": "220"}, id="ftp"),

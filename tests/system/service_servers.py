@@ -37,7 +37,9 @@ def _run(*command: str) -> None:
 
 
 def _redis(home: Path, port: int) -> Command:
-    config = _written(home / "redis.conf", "bind 127.0.0.1", f"port {port}", 'save ""')
+    config = _written(
+        home / "redis.conf", "bind 127.0.0.1", f"port {port}", 'save ""', f"dir {home}"
+    )
     return [program("redis-server"), config]
 
 

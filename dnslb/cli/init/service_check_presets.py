@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from dnslb.cli.init.application_check import ApplicationCheck
 from dnslb.model.monitor import END_OF_INPUT
-from dnslb.model.service_protocols import POSTGRES_POOLER
+from dnslb.model.service_protocols import MYSQL_ACCOUNT, POSTGRES_POOLER
 from dnslb.sources.prober.checks import mqtt, mysql, postgres
 from dnslb.sources.prober.checks.service_detection import Sample
 
@@ -64,7 +64,8 @@ class ServiceCheck:
         found = self.application or ApplicationCheck()
         keys = {
             "interval": self.why_slow and QUIET_INTERVAL_S,
-            "timeout": self.why_slow and QUIET_TIMEOUT_S,
+            # Without a timeout, an SMTP check waits for a greeting that is delayed on purpose.
+            "timeout": self.why_slow and self.scheme != "smtp" and QUIET_TIMEOUT_S,
             "send": self.send,
             "expect-text": self.expect_text,
             "server-name": self.server_name,
@@ -139,8 +140,12 @@ _MYSQL = ServiceCheck("mysql", "with a MySQL login")
 _REFUSED_MYSQL = replace(
     _MYSQL,
     coverage="If the login is rejected, a hung server (or a failed one behind a proxy) stays in "
-    "DNS for up to 5 minutes; to avoid that, run CREATE USER dnslb@'AGENT_ADDRESS' (no password "
-    "or privileges)",
+    f"DNS for up to 5 minutes; {MYSQL_ACCOUNT}",
+)
+_MYSQL_WITH_ERROR = replace(
+    _MYSQL,
+    coverage="The login ends with an error that an account does not resolve, such as a demand for "
+    "TLS, so a hung server stays in DNS for up to 5 minutes; an exec check can log in fully",
 )
 _POOLED_MYSQL = replace(
     _MYSQL,
@@ -293,5 +298,7 @@ def _check_for_mysql(sample: Sample) -> ServiceCheck:
         return _POOLED_MYSQL
     if sample.login is None or sample.login == mysql.REFUSED:
         return _REFUSED_MYSQL
+    if sample.login.reason.kind == "service-error":
+        return _MYSQL_WITH_ERROR
     # If no account may connect from this host, MySQL sends an error instead of its greeting.
     return replace(_MYSQL, why_slow=LOGGED) if sample.login_error else _MYSQL
