@@ -25,6 +25,10 @@ def test_plan_waits_for_a_passing_endpoint_that_is_not_yet_up() -> None:
     assert not is_settled(seen("unknown"))
 
 
+def test_plan_waits_while_a_new_name_waits_for_its_primary() -> None:
+    assert not is_settled(picture(lb("www.example.org", ep("tcp://192.0.2.1:80"), rule="unknown")))
+
+
 def test_plan_waits_while_the_write_gate_is_closed() -> None:
     assert not is_settled(replace(seen("living"), gate="after a stall"))
 
