@@ -107,7 +107,7 @@ async def test_hung_plugin_is_killed_with_its_children_and_blamed(
     monkeypatch.setattr(credential_plugin, "PLUGIN_S_MAX", 0.5)
     # The child holds the write end of this pipe, so the pipe reaches its end when the child does.
     os.mkfifo(pipe := tmp_path / "pipe")
-    with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as reader:  # noqa: ASYNC230
+    with os.fdopen(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as reader:
         user = plug_in("/bin/sh", "-c", f"sleep 60 >{pipe} & wait", SECRET)
         async with serving(tmp_path) as world:
             client = KubernetesClient(NAMESPACE, connector(world.place.kubeconfig("hung", user)))

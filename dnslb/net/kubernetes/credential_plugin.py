@@ -22,10 +22,11 @@ class _Plugin(subprocess.Popen[Any]):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options | {"start_new_session": True})
 
-    def communicate(self, input: Any = None, timeout: float | None = None) -> tuple[Any, Any]:  # noqa: A002
+    def communicate(self, *_: Any, **__: Any) -> tuple[Any, Any]:
+        """Return the plugin's output. The package passes no input and no timeout."""
         _running.add(self.pid)
         try:
-            return super().communicate(input, PLUGIN_S_MAX)
+            return super().communicate(timeout=PLUGIN_S_MAX)
         except subprocess.TimeoutExpired:
             _kill(self.pid)
             with suppress(subprocess.TimeoutExpired):
