@@ -251,8 +251,9 @@ def test_later_effect_of_a_notified_cause_is_not_notified_again(scene, effect) -
     cause = ("server-silent", "the DNS server")
     scene.begin(cause)
     assert len(scene.wait(CALM_S + 1)) == 1
-    scene.rows[effect] = scene.rows[cause]
-    assert scene.wait(300) == []
+    for severity in ("warning", "critical"):
+        scene.rows[effect] = scene.rows[cause]._replace(severity=severity)
+        assert scene.wait(300) == []
     scene.end(cause, effect)
     assert scene.wait(300) == ["resolved the DNS server: server-silent"]
 

@@ -161,8 +161,7 @@ class IncidentLog:
             self._undelivered = replace(self._undelivered, problems=untold) if untold else None
         new = {k: seen for k, seen in self._pending_alerts.items() if now.mono - seen.last < GONE_S}
         for key, row in rows.items():
-            severity = _notified_severity(known, key)
-            if severity is None or worst_severity((row.severity, severity)) != severity:
+            if _is_news(known, key, row):
                 new[key] = _PendingAlert(new[key].first if key in new else now.mono, now.mono)
             else:
                 new.pop(key, None)
@@ -274,30 +273,30 @@ class IncidentLog:
         self.told = tuple(told)
 
     def _add_effects(self) -> None:
-        """Attach new alerts to the notified incident that already describes their cause.
+        """Record effects as notified if an incident has reported their cause at their severity.
 
         An outage that takes down further names is notified again, because its impact has changed.
         """
         known = self._known()
-        new = {
+        news = {
             key: row
             for key, row in self._rows.items()
-            if _notified_severity(known, key) is None
-            and (row.kind != OUTAGE or key[0] == FAILOVER_BLOCKED)
+            if _is_news(known, key, row) and (row.kind != OUTAGE or key[0] == FAILOVER_BLOCKED)
         }
         told = []
-        for incident in self.told if new else ():
-            described = {
+        for incident in self.told if news else ():
+            problems = {problem[:2]: problem[2] for problem in incident.problems}
+            reported = {
                 (row.kind, row.subject, covered)
-                for kind, subject, severity in incident.problems
-                if (row := self._rows.get((kind, subject))) is not None
+                for key, severity in problems.items()
+                if (row := self._rows.get(key)) is not None
                 for covered in (severity, WARNING)
             }
-            keys = [
-                k for k, row in new.items() if (row.kind, row.subject, row.severity) in described
-            ]
-            effects = tuple((*key, new.pop(key).severity) for key in keys)
-            told.append(replace(incident, problems=incident.problems + effects))
+            for key, row in list(news.items()):
+                is_ours = key in problems or key not in known
+                if is_ours and (row.kind, row.subject, row.severity) in reported:
+                    problems[key] = news.pop(key).severity
+            told.append(replace(incident, problems=_collapse_into_summaries(problems)))
         self.told = tuple(told) or self.told
 
     # -------------------------------------------------------------------------------- what is new
@@ -393,6 +392,12 @@ def _notified_severity(known: Mapping[Key, Severity], key: Key) -> Severity | No
     summary.
     """
     return known.get(key, known.get((key[0], MORE)))
+
+
+def _is_news(known: Mapping[Key, Severity], key: Key, row: StatusAlert) -> bool:
+    """Return whether an alert has not been notified, or only at a lower severity."""
+    severity = _notified_severity(known, key)
+    return severity is None or worst_severity((row.severity, severity)) != severity
 
 
 def _collapse_into_summaries(
