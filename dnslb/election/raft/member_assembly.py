@@ -181,22 +181,7 @@ class RaftElection:
         self._journal.begin_run(nonce)
         self._began_at_term = self._journal.hard_state.term
         self.machine = ReplicatedStateMachine()
-        settings = RaftSettings(
-            PROFILES[options.profile], COMMAND_VERSION, compacts_in_background=True
-        )
-        member = RaftMember(options.me.id, self._journal, self.machine, settings, rng, clock.now())
-        self.node = RaftNode(
-            member,
-            clock,
-            on_change=self._after_event,
-            on_refusal=self._on_connection_failure,
-            on_peer_message=self._receive,
-            rng=rng,
-            dial=dial,
-            prove=prove,
-            address=options.me.address,
-            moved=options.moved,
-        )
+        self.node = self._make_node(options, rng, dial, prove)
         self.store = RaftStateStore(self.node, self.machine, clock, nonce)
         self.elector = RaftElector(
             self.node,
@@ -239,13 +224,33 @@ class RaftElection:
         self._dry_run = options.dry_run
         if options.dry_run:
             # Apply the committed entries. No election is due yet, so this sends no messages.
-            member.tick(clock.now())
+            self.node.member.tick(clock.now())
         self._version = options.me.version
         self._connected: frozenset[str] = frozenset()
         self._agreed: tuple[str, tuple[str, ...]] = ("", ())
         self._active_configuration = RaftConfiguration()
         self.voters: tuple[str, ...] = ()
         self._update_voters()
+
+    def _make_node(
+        self, options: MemberOptions, rng: random.Random, dial: Dial, prove: VerifyPeer
+    ) -> RaftNode:
+        settings = RaftSettings(
+            PROFILES[options.profile], COMMAND_VERSION, compacts_in_background=True
+        )
+        now = self._clock.now()
+        return RaftNode(
+            RaftMember(options.me.id, self._journal, self.machine, settings, rng, now),
+            self._clock,
+            on_change=self._after_event,
+            on_refusal=self._on_connection_failure,
+            on_peer_message=self._receive,
+            rng=rng,
+            dial=dial,
+            prove=prove,
+            address=options.me.address,
+            moved=options.moved,
+        )
 
     def _make_status(self, options: MemberOptions) -> ClusterStatus:
         return ClusterStatus(
