@@ -20,6 +20,7 @@ from tests.election.kubernetes_steps import (
     held,
     until,
     write,
+    write_of,
 )
 from tests.system.named import KEY, POLICY, NamedZone, StartNamed, named
 
@@ -60,6 +61,20 @@ def test_annotation_does_not_cancel_a_release() -> None:
     for version in (2, 3):
         one.on_watch_event(released(version, 1, term=6), at(1))
     write(one, 1, "acquire")
+
+
+@pytest.mark.parametrize(
+    ("seconds", "version", "renews"), [(5, 9, True), (30, 2, True), (30, 9, False)]
+)
+def test_holder_distrusts_a_new_version_of_its_renewal_only_after_its_tenure(
+    seconds: float, version: int, renews: bool
+) -> None:
+    one = held()
+    one.on_read(answered(one, write_of(one), version), at(seconds))
+    if renews:
+        write(one, seconds, "renew")
+    else:
+        assert until(one, seconds) == at(seconds + TIMING.duration_s).boot
 
 
 async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(

@@ -44,8 +44,8 @@ CAUGHT: dict[type[LeaseElection], int] = {
     ablations.KeepsRightAfterRelease: 0,
     ablations.NoRoomForDrift: 1533,
 }
-EDITED_TO_LOOK_RELEASED = 546
-SEEDS = sorted({*range(100), *CAUGHT.values(), EDITED_TO_LOOK_RELEASED})
+EDITED_TO_LOOK_RELEASED, RESTORED_AFTER_TAKEOVER = 546, 3809
+SEEDS = sorted({*range(100), *CAUGHT.values(), EDITED_TO_LOOK_RELEASED, RESTORED_AFTER_TAKEOVER})
 
 
 @pytest.mark.parametrize(

@@ -320,7 +320,7 @@ class LeaseElection:
         """
         record = None if found is None else from_spec(found.payload)
         self._must_read = False
-        if not self._is_ours(found, record):
+        if not self._is_ours(found, record) or self._may_be_restored(found, record, now.boot):
             self._holding = None
             # Forget our unconfirmed writes that were based on another version of the Lease: they
             # can no longer succeed.
@@ -328,6 +328,18 @@ class LeaseElection:
                 m for m in self._own_writes if (m.uid, m.basis) == version_of(found)
             )
         self._observe(found, record, now.boot)
+
+    def _may_be_restored(
+        self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
+    ) -> bool:
+        """Return whether our last renewal reappears in a new version after our tenure has ended.
+
+        Another instance may have acquired the Lease meanwhile, before a backup overwrote it.
+        """
+        if self._holding is None or at < self._holding.good_until or record is None:
+            return False
+        is_same_renewal = self.record is not None and record.renewed == self.record.renewed
+        return is_same_renewal and version_of(found) != version_of(self._object)
 
     def _observe(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
