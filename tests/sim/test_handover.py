@@ -8,8 +8,10 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.decide.events_and_actions import ZoneRead
 from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.model.rate_limit import CallLimits, RateLimit
+from dnslb.model.records import Failure, ReadOutcome
 from dnslb.model.successor_probe_messages import ProbeRequest, ProbeTarget
 from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, TIMEOUT_S, Member, World
 
@@ -166,6 +168,21 @@ def test_leader_whose_writes_hang_hands_over_although_its_probes_pass(members, i
     assert world.failovers[0] <= len(members) * (2 * TIMEOUT_S + 20)
     assert world.notes[0].endswith("the DNS provider: no response to an update")
     assert list(world.members["m1"].alerts._rows) == [("provider-unreachable", "m1")]
+
+
+@pytest.mark.parametrize(("apart_s", "expected"), [(0.1, []), (10.0, ["m2"])])
+def test_reads_that_hang_repeatedly_while_probes_pass_move_the_leadership(apart_s, expected):
+    """A read from BIND includes the UPDATE of the readiness check."""
+    world = World()
+    failure = Failure("temporary", "no response", silent_server="192.0.2.53:53")
+
+    async def fail_reads():
+        await trio.sleep(FAULT_AT + 5)
+        for _ in range(2):
+            world.members["m1"].handover.observe(ZoneRead(ReadOutcome("example.org", failure)))
+            await trio.sleep(apart_s)
+
+    assert successors(simulate(world, 60, meanwhile=fail_reads)) == expected
 
 
 def test_one_hanging_write_does_not_move_the_leadership():

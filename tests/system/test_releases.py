@@ -117,13 +117,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
 ) -> None:
     ground = BindGround(tmp_path, named)
     cluster = make_cluster(publisher=ground.toml, endpoints=6)
-
-    def on(name: str) -> Ctl:
-        """Return the client of the release that the member runs."""
-        seat = cluster[name]
-        return (
-            partial(seat.release.ctl, seat.socket) if seat.release else partial(cluster.ctl, name)
-        )
+    on = partial(ctl_of, cluster)
 
     def wait_dns(*numbers: int) -> None:
         cluster.wait(lambda: ground.values(WWW) == octets(*numbers))
@@ -184,6 +178,12 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     command(on("m1"), "clear", "192.0.2.3")
     fail_over(2, 3, 4, 5)
     assert ground.foreign() == foreign
+
+
+def ctl_of(cluster: Cluster, name: str) -> Ctl:
+    """Return the client of the release that the member runs."""
+    seat = cluster[name]
+    return partial(seat.release.ctl, seat.socket) if seat.release else partial(cluster.ctl, name)
 
 
 def versions(cluster: Cluster, name: str) -> list[str]:
