@@ -85,8 +85,8 @@ class Cordon(Override):
     def advice(self) -> str:
         """The explanation for an operator who tries to clear the drain."""
         return (
-            f"{self.endpoint} is drained because its Kubernetes node is cordoned; to end the "
-            f"drain, run kubectl uncordon {self.node}"
+            f"{self.endpoint} is drained because its Kubernetes node is cordoned or being "
+            f"removed; to end a cordon, run kubectl uncordon {self.node}"
         )
 
 

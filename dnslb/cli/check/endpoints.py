@@ -57,6 +57,8 @@ class EndpointFailure(NamedTuple):
     endpoint: str
     """The endpoint as configured; "" if the failure concerns all endpoints of the load balancer."""
     sentence: str
+    is_inconclusive: bool = False
+    """Whether this machine could not run the check."""
 
     def __str__(self) -> str:
         return f"{self.endpoint}: {self.sentence}" if self.endpoint else self.sentence
@@ -285,7 +287,8 @@ def _collect_failures(
                 advice = f"; {cause_advice(cause)}"
             elif result.reason.status and not one.checks[0].monitor.path:
                 advice = f"; dnslb requested {DEFAULT_PATH}, because the URL has no path"
-            yield EndpointFailure(one.name, one.endpoint, result.message + advice), 1
+            is_open = result.reason.kind == "not-checked"
+            yield EndpointFailure(one.name, one.endpoint, result.message + advice, is_open), 1
     for name, servers in visits.items():
         seen = {
             server.endpoint: [

@@ -323,8 +323,9 @@ class CanaryTest:
                 self._report(
                     "warning",
                     f"{server} did not return the test record within "
-                    f"{self._config.verify.timeout_s:g} s; it {last}. If it is a secondary, "
-                    "check NOTIFY and zone transfers to it",
+                    f"{self._config.verify.timeout_s:g} s; it {last}. Check that it serves the "
+                    "data that dnslb writes. If it is a secondary, check NOTIFY and zone "
+                    "transfers to it",
                 )
             else:
                 self._report("ok", f"{server} returned the test record after {_ms(took_s)}")
