@@ -233,11 +233,12 @@ def become(request: bytes, files: list[int]) -> None:
 def steady() -> None:
     """Members of a cluster keep a leader that is silent for less than four seconds: on a busy
     machine a living one is."""
-    from dnslb.election.raft import lease
+    from dnslb.election.raft import lease, status
 
     lease.PROFILES["wan"] = lease.RaftTimings(
         election_s_min=4.0, election_s_max=6.0, heartbeat_s=0.25, lease_s=4.0
     )
+    status.LEADERLESS_S *= 3  # Elections take three times as long as with the real profile.
 
 
 def unhurried() -> None:

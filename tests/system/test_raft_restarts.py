@@ -53,6 +53,27 @@ def held(cluster: Cluster) -> set[str]:
     return {one["id"] for one in changes if one["state"] == "held"}
 
 
+def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
+    tmp_path: Path, named: StartNamed, make_cluster: MakeCluster
+) -> None:
+    ground = BindGround(tmp_path, named)
+    cluster = make_cluster(publisher=ground.toml, endpoints=2)
+    cluster.form()
+    cluster.wait(lambda: len(ground.values(WWW)) == 2)
+    for _ in range(7):
+        cluster.raft("m1", "leadership_transfer")
+    for name in cluster.seats:
+        assert cluster.stop(name) == 0
+        cluster.start(name)
+        cluster.wait_ready(name)
+        cluster.wait(lambda name=name: cluster.status(name)["leader"] is not None)
+    cluster.endpoints[0].down()
+    cluster.wait(lambda: len(ground.values(WWW)) == 1)
+    lines = [line for seat in cluster.seats.values() for line in seat.log.splitlines()]
+    assert any("severity=" in line for line in lines)
+    assert [line for line in lines if "severity=critical" in line] == []
+
+
 def test_a_rolling_restart_loses_no_decision(
     tmp_path: Path, named: StartNamed, make_cluster: MakeCluster
 ) -> None:
