@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import os
-import time
 
-from dnslbctl.client import Client, Refused, Reply, query
+from dnslbctl.client import Client, Deadline, Refused, Reply, query
 
 
 class IssuedCommand:
@@ -16,14 +15,14 @@ class IssuedCommand:
 
     def __init__(self, age_s: float = 0.0) -> None:
         self._id = os.urandom(8).hex()
-        self._issued_mono = time.monotonic() - age_s
+        self._issued = Deadline(-age_s)
         self.stamp: str | None = None
         """The leader's stamp. Without one, the daemon may not recognize a retry."""
 
     def post(self, client: Client, request: object, wait_s: float) -> Reply:
         """Send the command, or send it again; see `Client.post`."""
         self.stamp = self.stamp or _fetch_stamp(client)
-        age_ms = int((time.monotonic() - self._issued_mono) * 1000)
+        age_ms = int(-self._issued.left_s * 1000)
         order = query(id=self._id, stamp=self.stamp, age_ms=str(age_ms))
         return client.post(f"/commands{order}", request, wait_s)
 

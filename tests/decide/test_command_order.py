@@ -44,7 +44,8 @@ def issue(world: World, line: str, **more: object) -> Command:
     world.now = world.now.later(0.001)
     stamp = Stamp.make(world.state.operator.revision, world.token, world.now.boot)
     id_, lb = str(next(_numbers)), words[1] if words[1:] else None
-    return Command(kind, tuple(words[:1]), "kim", id_, lb, id=id_, stamp=stamp, **more)  # type: ignore[arg-type]
+    made = Command(kind, tuple(words[:1]), "kim", id_, lb, **more)  # type: ignore[arg-type]
+    return replace(made, id=id_, stamp=stamp)
 
 
 def send(world: World, command: Command) -> int:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 import signal
-import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -35,9 +34,8 @@ SCHEDULE = (*FAULTS, *3 * ("stall follower", "transfer"), "none")
 """The fault of each round, repeated. Those that need an election or a restart are slow."""
 
 
-@pytest.fixture
-def cluster(make_cluster: MakeCluster) -> Cluster:
-    made = make_cluster(tables=TABLES, profile="lan")
+def formed(make_cluster: MakeCluster, profile: str) -> Cluster:
+    made = make_cluster(tables=TABLES, profile=profile)
     made.form()
     settle(made, "formed")
     return made
@@ -127,7 +125,10 @@ def settle(cluster: Cluster, mark: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("rounds", [len(FAULTS), pytest.param(300, marks=pytest.mark.long)])
-def test_some_order_of_the_commands_explains_the_final_state(cluster: Cluster, rounds: int) -> None:
+def test_some_order_of_the_commands_explains_the_final_state(
+    make_cluster: MakeCluster, rounds: int
+) -> None:
+    cluster = formed(make_cluster, "lan")
     luck, outcomes = random.Random(rounds), Counter[str]()
     state: dict[str, str] = {}
     for number in range(rounds):
@@ -156,26 +157,22 @@ def test_some_order_of_the_commands_explains_the_final_state(cluster: Cluster, r
 
 
 @pytest.mark.parametrize("drains", [5, pytest.param(200, marks=pytest.mark.long)])
-def test_no_command_fails_during_planned_transfers(cluster: Cluster, drains: int) -> None:
+def test_no_command_fails_during_planned_transfers(make_cluster: MakeCluster, drains: int) -> None:
     """Each clear also goes to another member than its drain, which may not have applied it yet."""
-    luck, over, transfers = random.Random(drains), threading.Event(), list[bool]()
+    cluster, luck, transfers = formed(make_cluster, "steady"), random.Random(drains), 0
 
-    def keep_transferring() -> None:
-        while not over.wait(0.25 if transfers else 0.0):
-            transfers.append(transfer(cluster, "m1"))
+    def deploy(names: list[str], delay_s: float) -> None:
+        time.sleep(delay_s)
+        for kind, name in zip(("drain", "clear"), names, strict=True):
+            request = {"kind": kind, "subjects": ADDRESSES[:1], "reason": "deploy"}
+            IssuedCommand().post(cluster.client(name, PATIENCE_S), request, PATIENCE_S)
 
     with ThreadPoolExecutor(1) as pool:
-        moving = pool.submit(keep_transferring)
-        try:
-            for _ in range(drains):
-                for kind, name in zip(
-                    ("drain", "clear"), luck.sample([*cluster.seats], 2), strict=True
-                ):
-                    request = {"kind": kind, "subjects": ADDRESSES[:1], "reason": "deploy"}
-                    IssuedCommand().post(cluster.client(name), request, PATIENCE_S)
-        finally:
-            over.set()
-        moving.result()
-    print(f"{drains} drains and clears during {sum(transfers)} transfers")
-    assert any(transfers)
+        for _ in range(drains):
+            sent = pool.submit(deploy, luck.sample([*cluster.seats], 2), luck.uniform(0, 0.03))
+            time.sleep(luck.uniform(0, 0.03))
+            transfers += transfer(cluster, "m1")
+            sent.result()
+    print(f"{drains} drains and clears during {transfers} transfers")
+    assert transfers > drains / 2
     assert ADDRESSES[0] not in settle(cluster, "done")

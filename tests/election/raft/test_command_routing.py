@@ -29,8 +29,7 @@ def make_older(daemon: RaftDaemon) -> None:
     def refuse(parameters: object) -> bytes:
         raise CommandRefused(f"unknown load balancer {STAMP}")
 
-    daemon.member.router.answer_stamp_query = refuse  # type: ignore[method-assign]
-    daemon.member.router._stamp_here = lambda age_s: None  # type: ignore[method-assign,assignment,return-value]
+    vars(daemon.member.router).update(answer_stamp_query=refuse, _stamp_here=lambda age_s: None)
 
 
 async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_path: Path) -> None:
