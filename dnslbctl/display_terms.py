@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import re
+from collections import Counter
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslbctl.output import Terminal, format_expiry, short_duration
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
     from dnslb.api import messages
 
@@ -54,8 +54,6 @@ RULE_LABELS = {
     "frozen": "leaves the records unchanged",
 }
 """The label for each `rule` by which the daemon can choose a load balancer's desired addresses."""
-_RECORD_VALUE = re.compile(r"(\d+\.){3}\d+|[\da-f]*:[\da-f]*:[\da-f:.]*|[\w.-]+\.")
-"""Matches an IPv4 address, an IPv6 address or a CNAME target."""
 _EVENT_LABELS = {
     "verdict": "health",
     "elsewhere": "applied",
@@ -93,12 +91,17 @@ def treatment_suffix(state: str, counts_as: str) -> str:
     return "" if treated == state else f" but treated as {treated}"
 
 
-def override_target(subject: str) -> str:
-    """Format an override's subject, showing the endpoint id `URL=ADDRESS` as `ADDRESS (URL)`."""
-    url, _, address = subject.rpartition("=")
-    if "://" in url and _RECORD_VALUE.fullmatch(address):
-        return f"{address.removesuffix('.')} ({url})"
-    return subject if "://" in subject else subject.removesuffix(".")
+def override_target(order: messages.StandingOrder) -> str:
+    """Name an override's subject. Older daemons send only the endpoint's id."""
+    return order.get("label", order["subject"])
+
+
+def shared_addresses(
+    rows: Iterable[messages.Endpoint | messages.Availability],
+) -> set[tuple[str, str | None]]:
+    """Return the (load balancer, address) pairs whose endpoints differ only in their check."""
+    counts = Counter((row["lb"], row["address"]) for row in rows)
+    return {key for key, count in counts.items() if count > 1}
 
 
 def up_count(state: str, up: int) -> str:

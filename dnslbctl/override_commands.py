@@ -107,11 +107,12 @@ def _confirm_ambiguous(
     }
     if session.json or not ambiguous:
         return
-    from dnslbctl.pages.endpoints import display_name  # noqa: PLC0415 - rare
+    from dnslbctl.pages.endpoints import namer  # noqa: PLC0415 - rare
 
     for subject, endpoints in ambiguous.items():
         lines = [f"{subject} matches {output.count(len(endpoints), 'endpoint')}:"]
-        lines += [f"  {e['lb']}  {display_name(e)}" for e in endpoints[:MATCHES_LISTED_MAX]]
+        name = namer(endpoints)
+        lines += [f"  {e['lb']}  {name(e)}" for e in endpoints[:MATCHES_LISTED_MAX]]
         if (more := len(endpoints) - MATCHES_LISTED_MAX) > 0:
             lines.append(f"  and {more} more")
         streams.print_lines(map(output.sanitize, lines))

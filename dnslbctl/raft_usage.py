@@ -79,10 +79,11 @@ def canonical_name(word: str) -> str:
     return name if name in COMMANDS else word
 
 
-def usage_of(command: str) -> str:
-    """Return a command's usage, such as `add_voter ID ADDRESS [PREVIOUS_INDEX]`."""
+def usage_of(command: str, program: str = DNSLBCTL) -> str:
+    """Return a command's usage, such as `add-voter ID ADDRESS [PREVIOUS_INDEX]`."""
     words = [name.upper() for name in COMMANDS[command]]
-    return " ".join([command, *words]).replace("PREVIOUS_INDEX", "[PREVIOUS_INDEX]")
+    name = command.replace("_", "-") if program == DNSLBCTL else command
+    return " ".join([name, *words]).replace("PREVIOUS_INDEX", "[PREVIOUS_INDEX]")
 
 
 def _help_lines_for(usage: str, text: str) -> list[str]:
@@ -112,7 +113,7 @@ def _example(words: str) -> list[str]:
 
 def help_lines(program: str = DNSLBCTL) -> list[str]:
     """Return the list of Raft commands for the help of `dnslbctl raft` or `raftadmin`."""
-    rows = [(usage_of(command), TEXTS[command]) for command in COMMANDS]
+    rows = [(usage_of(command, program), TEXTS[command]) for command in COMMANDS]
     if program == DNSLBCTL:
         rows = sorted([*rows, (SAVE, SAVE_TEXT)])
     else:  # raftadmin requires every argument, and omits the leader's id

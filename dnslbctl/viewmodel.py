@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import about
+from dnslb.api.text import endpoint_name
 from dnslbctl.display_terms import OVERRIDE_LABELS
 from dnslbctl.endpoint_filters import urgency_rank
 from dnslbctl.failover_times import failover_times_s
@@ -57,12 +58,6 @@ class EndpointRow(NamedTuple):
             return self.endpoint
         return f"{self.endpoint}={self.address}"
 
-    @property
-    def display_name(self) -> str:
-        """The display name: the check's URL, the published address if it differs, and the site."""
-        url = self.endpoint if self.id == self.endpoint else f"{self.address} {self.endpoint}"
-        return f"{url} ({self.site})" if self.site else url
-
     def recent_history(self, minute: int, count: int) -> str:
         """Return the endpoint's health during the `count` minutes up to `minute`, as one character
         per minute in the format of `Endpoint.history`.
@@ -96,7 +91,7 @@ class BalancerModel:
 
     __slots__ = (
         *("_counts", "_health", "_order", "_texts", "_urgency"),
-        *("head", "name", "places", "rows"),
+        *("head", "name", "places", "rows", "sharing"),
     )
 
     def __init__(
@@ -106,6 +101,8 @@ class BalancerModel:
         self.head = head
         self.rows = rows
         self.places: dict[Key, int] = {(name, row.id): i for i, row in enumerate(rows)}
+        # The number of endpoints of each address.
+        self.sharing = Counter([row.address for row in rows])
         self._order: list[Key] | None = None
         self._counts: Counter[str] | None = None
         self._urgency: tuple[bool, int, int, float, str] | None = None
@@ -369,6 +366,13 @@ class ViewModel:
             return None
         place = balancer.places.get(key)
         return None if place is None else balancer.rows[place]
+
+    def display_name(self, key: Key) -> str:
+        """Return an endpoint's name for the operator, or its id if it no longer exists."""
+        if (row := self.find(key)) is None:
+            return key[1]
+        is_shared = self.lbs[key[0]].sharing[row.address] > 1
+        return endpoint_name(row.address, row.endpoint if is_shared else "", row.site)
 
     def at_address(self, address: str) -> Key | None:
         """Return the key of the most urgent endpoint that has this address, if any."""

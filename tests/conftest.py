@@ -20,10 +20,11 @@ import pytest
 from dnslb.net import tls
 from dnslb.net.dns import resolver as resolver_module
 from tests import skip_ledger, workers
+from tests.alert_texts import _flawed_alerts, _readable_alerts
 from tests.system.kube_apiserver import kube_apiserver, start_if_needed
 from tests.system.kube_namespace import kube
 
-__all__ = ["kube", "kube_apiserver"]
+__all__ = ["_flawed_alerts", "_readable_alerts", "kube", "kube_apiserver"]
 
 pytest_addoption = workers.pytest_addoption
 

@@ -56,7 +56,7 @@ class Kind(StrEnum):
         stops_failover=True)
     RAFT_WAITING = Entry("raft-waiting", "cluster setup incomplete", ANY, "host",
         "A member is not part of a cluster yet, or the first members have not all joined.",
-        "Start the other members, or run the `add_voter` command in the alert.", notice="full")
+        "Start the other members, or run the `add-voter` command in the alert.", notice="full")
     RAFT_REMOVED = Entry("raft-removed", "member removed", WARNING, "host",
         "This member was removed from its cluster.", "Stop it, or add it again.")
     RAFT_ADDRESS = Entry("raft-address", "member address mismatch", WARNING, "host",

@@ -169,7 +169,8 @@ cluster.
 
 Receivers recognize this kind of refusal by its exact text, so the text must not change.
 """
-_REPLACE = "dnslbctl raft remove_server"
+_REPLACE = "dnslbctl raft remove-server"
+_RAFT_COMMAND = re.compile(r"(?<=dnslbctl raft )[a-z_-]+")
 
 RefusalKind = Literal["other-cluster", "replaced", "other"]
 """Why a connection was refused.
@@ -190,8 +191,10 @@ class ParsedRefusal(NamedTuple):
 def refusal(why: str, step: str) -> str:
     """Return the text that refuses a connection. Receivers split it at its last ``": "``.
 
-    The kind is implied by ``step``: `OTHER_CLUSTER_STEP`, or a ``remove_server`` command.
+    The kind is implied by ``step``: `OTHER_CLUSTER_STEP`, or a ``remove_server`` command, which
+    older releases recognize only with the underscore.
     """
+    step = _RAFT_COMMAND.sub(lambda found: found[0].replace("-", "_"), step)
     return f"{why}: {step.replace(': ', ' ')}."
 
 
@@ -202,4 +205,5 @@ def parse_refusal(text: str) -> ParsedRefusal:
         return ParsedRefusal("other", text, "")
     if step == OTHER_CLUSTER_STEP:
         return ParsedRefusal("other-cluster", why, step)
+    step = _RAFT_COMMAND.sub(lambda found: found[0].replace("_", "-"), step)
     return ParsedRefusal("replaced" if _REPLACE in step else "other", why, step)

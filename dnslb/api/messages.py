@@ -443,6 +443,8 @@ class StandingOrder(TypedDict):
 
     kind: Literal["drain", "force-up", "force-down", "pause", "approve", "drop", "delete"]
     subject: str
+    label: NotRequired[str]
+    """How text names the subject of a drain or force."""
     lb: str | None
     endpoint: str | None
     reason: str

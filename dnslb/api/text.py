@@ -1,4 +1,4 @@
-"""Text helpers that the daemon and dnslbctl share: plurals, lists and invisible characters."""
+"""Text helpers that the daemon and dnslbctl share: names, lists and invisible characters."""
 
 from __future__ import annotations
 
@@ -11,6 +11,15 @@ or reorder text.
 """
 
 _WITHOUT = dict.fromkeys(map(ord, JOINERS))
+
+
+def endpoint_name(address: str, check: str = "", site: str | None = None) -> str:
+    """Name an endpoint for the operator, such as `192.0.2.1` or `192.0.2.1 (site fra)`.
+
+    Pass ``check`` only if the load balancer has another endpoint with this address.
+    """
+    details = ", ".join(filter(None, (check, site and f"site {site}")))
+    return address.removesuffix(".") + (f" ({details})" if details else "")
 
 
 def without_joiners(text: str) -> str:

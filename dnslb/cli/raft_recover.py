@@ -291,7 +291,7 @@ def _describe_next_steps(
     for one in remains.others:
         old, aside = (shlex.quote(f"{place / one.id}{end}") for end in ("", ".old"))
         lines.append(f"  mv {old} {aside}      # on {one.id}")
-        lines.append(f"  dnslbctl raft add_voter {one.id} {one.address}      # on {us.id}")
+        lines.append(f"  dnslbctl raft add-voter {one.id} {one.address}      # on {us.id}")
     if remains.others:
         lines.append(f"Adjust these paths on a member whose raft-dir is not {place}.")
     left = set(config.agents) - {one.id for one in remains.others}

@@ -65,7 +65,7 @@ def restore_snapshot(config: Config, path: Path, newest_marker: Callable[[], int
     print(f"{us.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
     records = len(saved.state.checkpoint.owned)
     print(f"Restored {plural(records, 'managed record')} and {plural(orders, 'override')}.")
-    print("Start dnslb on this host, then add the other members with dnslbctl raft add_voter.")
+    print("Start dnslb on this host, then add the other members with dnslbctl raft add-voter.")
     if len(config.agents) > 1:
         print(describe_agent_quorum(config.agents))
     return 0

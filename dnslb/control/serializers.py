@@ -141,7 +141,7 @@ def status_message(
         "released": list(status.released),
         "sites": [site_message(site) for site in status.sites],
         **served_dns_message(status),
-        "overrides": [override_list_entry(override) for override in overrides[:OVERRIDES_MAX]],
+        "overrides": [override_list_entry(one, status) for one in overrides[:OVERRIDES_MAX]],
         "overrides_total": len(overrides),
         "flapping": flapping_message(status),
     }
@@ -355,10 +355,11 @@ def availability_message(row: AvailabilityStats) -> messages.Availability:
     }
 
 
-def override_list_entry(override: Override) -> messages.StandingOrder:
+def override_list_entry(override: Override, status: Status) -> messages.StandingOrder:
     return {
         "kind": override.kind,
         "subject": override.endpoint,
+        "label": status.display_name(override.lb, override.endpoint),
         "lb": override.lb or None,
         "endpoint": None if override.site else encode_subject(override.endpoint),
         "reason": override.reason,
@@ -371,7 +372,7 @@ def override_list_entry(override: Override) -> messages.StandingOrder:
 def active_command_messages(status: Status) -> list[messages.StandingOrder]:
     """Return all active overrides, followed by pauses, approvals, rejections and deletions."""
     operator = status.operator
-    rows = [override_list_entry(override) for override in operator.overrides.values()]
+    rows = [override_list_entry(override, status) for override in operator.overrides.values()]
     rows += [
         {
             "kind": "pause",

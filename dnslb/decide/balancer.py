@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import lru_cache
 from typing import Literal, NamedTuple
 
+from dnslb.api.text import endpoint_name
 from dnslb.decide import explanations
 from dnslb.decide.cname_choice import choose_target, target_resolves
 from dnslb.decide.cordons import apply_cordons
@@ -215,6 +216,22 @@ class _AddressStatus(NamedTuple):
 _cached_address_status = lru_cache(maxsize=64)(_AddressStatus)
 
 
+def _add_address_status(
+    text: str, one: _AddressStatus, state: VerdictState, override: Override | None
+) -> str:
+    """Extend an endpoint's description if its address is not treated as ``state`` suggests."""
+    if one.awaits_approval:
+        return f"{explanations.AWAITS_APPROVAL}; {text}"
+    if state == "down" and one.lives_otherwise and not override:
+        return (
+            f"{text}, but the address counts as healthy because its check at another "
+            "priority passes"
+        )
+    if state == "up" and one.standby_priority is not None:
+        return f"standby (priority {one.standby_priority}); {text}"
+    return text
+
+
 class Balancer:
     """The health state and the desired addresses of one load balancer.
 
@@ -242,6 +259,7 @@ class Balancer:
         "_history",
         "_is_mixed",
         "_known_since",
+        "_logged",
         "_new_addresses",
         "_new_until_mono",
         "_recovering",
@@ -324,13 +342,15 @@ class Balancer:
         # The active and the recently ended override of each address, used only in explanations.
         self._active_overrides: dict[str, Override] = {}
         self._ended: dict[str, Override] = {}
-        # The endpoints whose health state changed in the last evaluation, for the event log.
-        self.turned: list[tuple[Endpoint, str]] = []
+        # An event log message for each address whose health state changed in the last evaluation.
+        self.turned: list[str] = []
         self._history: tuple[Decision, ...] = ()
         # When each endpoint's current health state began, by position.
         self._since_wall: list[float] = []
         self._known_since: dict[Endpoint, float] = {}
         self._states = bytes(len(lb.endpoints))
+        # The last logged state of each endpoint's address at that endpoint's priority, by position.
+        self._logged = bytearray(len(lb.endpoints))
         self._index_addresses(indexes)
 
     def _index_addresses(self, indexes: tuple[int, ...]) -> None:
@@ -375,6 +395,9 @@ class Balancer:
         if self._since_wall:
             self._known_since = dict(zip(self.lb.endpoints, self._since_wall, strict=True))
         states = dict(zip(self.lb.endpoints, self._states, strict=True))
+        pairs = zip(self.lb.endpoints, self._logged, strict=True)
+        logged = {(e.address, e.priority): state for e, state in pairs}
+        self._logged = bytearray(logged.get((e.address, e.priority), UNKNOWN) for e in lb.endpoints)
         self._note_replaced(lb)
         self.lb = lb
         self.dampers = {a: self.dampers.get(a, FlapDamper()) for a in lb.addresses}
@@ -753,7 +776,7 @@ class Balancer:
         )
 
     def _record_health_changes(self, votes: VoteCount, now: Now) -> None:
-        """Record which endpoints changed their health state, for the event log."""
+        """Record when endpoints change their health state, and which addresses change with them."""
         self.turned = []
         if not self._since_wall:
             known, self._known_since = self._known_since, {}
@@ -762,17 +785,27 @@ class Balancer:
         states = bytes([all_states[i] for i in self.indexes])
         if states == self._states:
             return
-        since = self._since_wall.copy()
-        for position, (state, before) in enumerate(zip(states, self._states, strict=True)):
-            if state != before:
-                since[position] = now.wall
-                index = self.indexes[position]
-                if state == DOWN and self.lb.endpoints[position].address in self.lb.visits.unseen:
-                    continue
-                seen = votes.verdict(index)
-                sentence = explanations.describe_state_change(seen, index, votes.details)
-                self.turned.append((self.lb.endpoints[position], sentence))
-        self._states, self._since_wall = states, since
+        changed = {p for p, state in enumerate(states) if state != self._states[p]}
+        self._since_wall = [now.wall if p in changed else s for p, s in enumerate(self._since_wall)]
+        self._states = states
+        for one in self._addresses:
+            if not changed.isdisjoint(one.positions):
+                for places in one.roles.values() or [range(len(one.positions))]:
+                    self._note_transition(one, [one.positions[i] for i in places], votes)
+
+    def _note_transition(self, one: _Address, positions: Sequence[int], votes: VoteCount) -> None:
+        """Add an entry to ``turned`` if the checks of one address and priority have a new state."""
+        worst = min(positions, key=lambda p: _STATES_WORST_FIRST.index(self._states[p]))
+        endpoint, state, index = self.lb.endpoints[worst], self._states[worst], self.indexes[worst]
+        is_unseen = state == DOWN and endpoint.address in self.lb.visits.unseen
+        if state == self._logged[worst] or is_unseen:
+            return
+        for position in positions:
+            self._logged[position] = state
+        sentence = explanations.describe_state_change(votes.verdict(index), index, votes.details)
+        is_unanimous = all(self._states[p] == state for p in one.positions)
+        name = endpoint_name(one.address) if is_unanimous else self.lb.display_names[endpoint.id]
+        self.turned.append(f"{name}: {sentence}")
 
     def _time_replacement_wait(self, now: Now) -> None:
         """Track how long newly configured addresses have been waiting for their first health
@@ -855,20 +888,7 @@ class Balancer:
             # Once the number of healthy addresses reaches the `enough` setting, treat the unhealthy
             # ones as drained so that they raise no alert.
             expected = [c if c.lives else c._replace(drained=True) for c in candidates]
-        living, deaths = 0, []
-        for address, candidate in zip(self._addresses, expected, strict=True):
-            if candidate.lives:
-                living += address.endpoints
-            elif not (candidate.unsure or candidate.is_taken_out):
-                deaths.append(
-                    DownAddress(
-                        address.address,
-                        self.lb.sites.get(address.address, ""),
-                        address.endpoints,
-                        candidate.lived_mono,
-                        candidate.published,
-                    )
-                )
+        living, deaths = self._count_endpoints(expected)
         state, sentence = _overall_state(expected), self.desired.sentence
         if self.lb.policy.is_cname and not self.unsure.isdisjoint(self.desired.addresses):
             # Clients get only the published target, so its unknown health makes the whole load
@@ -920,6 +940,24 @@ class Balancer:
             ),
         )
 
+    def _count_endpoints(self, expected: list[AddressCandidate]) -> tuple[int, list[DownAddress]]:
+        """Return the number of healthy endpoints, and the addresses that are down."""
+        living, deaths = 0, []
+        for address, candidate in zip(self._addresses, expected, strict=True):
+            if candidate.lives:
+                living += address.endpoints
+            elif not (candidate.unsure or candidate.is_taken_out):
+                deaths.append(
+                    DownAddress(
+                        address.address,
+                        self.lb.sites.get(address.address, ""),
+                        address.endpoints,
+                        candidate.lived_mono,
+                        candidate.published,
+                    )
+                )
+        return living, deaths
+
     def _describe_failure(self, address: str, votes: VoteCount) -> str:
         """Name a failed address with the agents' reason, or return "" if they give none."""
         pairs = zip(self.lb.endpoints, self.indexes, strict=True)
@@ -954,14 +992,15 @@ class Balancer:
         return since_mono is not None and now.mono >= since_mono + _REPLACEMENT_WAIT_S_MAX
 
     def _disputed_endpoints(self, votes: VoteCount) -> tuple[str, ...]:
-        """Return the labels of the endpoints with both up and down votes but no majority."""
+        """Return the names of the endpoints with both up and down votes but no majority."""
         if UNKNOWN not in self._states:
             return ()
-        return tuple(
-            self.lb.endpoints[position].label
+        names = (
+            self.lb.display_names[self.lb.endpoints[position].id]
             for position, index in enumerate(self.indexes)
             if votes.states[index] == UNKNOWN and votes.ups[index] and votes.downs[index]
         )
+        return tuple(dict.fromkeys(names))
 
     def _endpoint_views(
         self,
@@ -1005,15 +1044,7 @@ class Balancer:
                 ):
                     verdict = verdict._replace(state="unknown")
                     text += "; its health counts as unknown, because no check verifies its role"
-                if one.awaits_approval:
-                    text = f"{explanations.AWAITS_APPROVAL}; {text}"
-                elif verdict.state == "down" and one.lives_otherwise and not override:
-                    text = (
-                        f"{text}, but the address counts as healthy because its check at another "
-                        "priority passes"
-                    )
-                elif verdict.state == "up" and one.standby_priority is not None:
-                    text = f"standby (priority {one.standby_priority}); {text}"
+                text = _add_address_status(text, one, verdict.state, override)
                 request = endpoints[position].monitor
                 if is_options_check(request):
                     text = f"OPTIONS request: {text}"

@@ -14,7 +14,6 @@ from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.work_queues import DueTimes, WorkQueue
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.status import ChangeView
 
 _HEALTH_CHANGES_LOGGED_MAX = 20
@@ -137,7 +136,7 @@ class BalancerSet:
         """Evaluate as many queued load balancers as fit into one pass, and return their names."""
         self.queue.add(self.due.pop_due(now.mono))
         names: list[str] = []
-        turned: list[tuple[str, Endpoint, str]] = []
+        turned: list[tuple[str, str]] = []
         has_other_living = False
         room = _ENDPOINTS_PER_PASS
         while self.queue and room > 0:
@@ -146,12 +145,12 @@ class BalancerSet:
             balancer = self.by_name[name]
             room -= len(balancer.indexes) + _LOADBALANCER_WEIGHT
             living = balancer.living
-            turned += [(name, *turn) for turn in self._evaluate_one(balancer, now, reads_zones)]
+            turned += [(name, text) for text in self._evaluate_one(balancer, now, reads_zones)]
             has_other_living |= balancer.living != living
             yield
         turned.sort(key=lambda turn: turn[0])
-        for name, endpoint, sentence in turned[:_HEALTH_CHANGES_LOGGED_MAX]:
-            self._log.log("verdict", f"{endpoint.display_name}: {sentence}", now, lb=name)
+        for name, text in turned[:_HEALTH_CHANGES_LOGGED_MAX]:
+            self._log.log("verdict", text, now, lb=name)
         if (more := len(turned) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
             self._log.log(
                 "verdict", f"{explanations.plural(more, 'more endpoint')} changed state", now
@@ -160,9 +159,7 @@ class BalancerSet:
             self._log.count("living_changes")
         return names
 
-    def _evaluate_one(
-        self, balancer: Balancer, now: Now, reads_zones: bool
-    ) -> list[tuple[Endpoint, str]]:
+    def _evaluate_one(self, balancer: Balancer, now: Now, reads_zones: bool) -> list[str]:
         """Evaluate one load balancer, and describe each endpoint whose health changed."""
         name = balancer.lb.name
         self.due.put(name, float("inf"))
@@ -180,12 +177,12 @@ class BalancerSet:
             operator, outages = self._store.operator, self._store.decisions.guard.outages
             balancer.evaluate(self.vote_count, operator, published, ours or (), outages, now)
         except Exception as e:  # noqa: BLE001  the boundary of safety.md 4.8
-            sentence = f"evaluation failed: {type(e).__name__}: {e}"
+            sentence = f"its evaluation failed, which is a bug in dnslb ({type(e).__name__})"
             balancer.freeze(sentence, published)
             self._log.count("frozen")
             self._log.log(
                 "frozen",
-                f"{name} cannot fail over, because dnslb has stopped updating it: {sentence}",
+                f"{name} cannot fail over, because dnslb has stopped updating it: {sentence}: {e}",
                 now,
             )
             return []

@@ -195,8 +195,8 @@ class ChangeHistory:
 
     def record_confirmed_by_read(
         self, zone: str, made: Iterable[UnconfirmedWrite], now: Now
-    ) -> None:
-        """Mark changes as applied that a read found in DNS after their response was lost."""
+    ) -> list[ChangeView]:
+        """Mark and return the changes that a read found in DNS after their response was lost."""
         here = self._zones.setdefault(zone, _ZoneChanges())
         rows = [
             self._open_change_view(here, zone, change, None, now, plan_id)
@@ -207,6 +207,7 @@ class ChangeHistory:
         self._add_finished([self._to_applied_view(row, row.attempts, now) for row in rows])
         self._prune(zone, here)
         self.revision += 1
+        return rows
 
     def _add_finished(self, rows: list[ChangeView]) -> None:
         # Leave test writes out of the history; the provider reports their result. A test write

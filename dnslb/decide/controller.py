@@ -304,7 +304,7 @@ class Controller:
         why = "applied by the leader"
         changes = list(changes_between(self._store.checkpoint, stored, now.wall, why))
         for change in changes[:_CHANGES_LOGGED_MAX]:
-            self._log.log("elsewhere", change_event(change.key, change.reason), now)
+            self._log.log("elsewhere", change_event(change.key, change.reason), now, id=change.id)
         if (more := len(changes) - _CHANGES_LOGGED_MAX) > 0:
             text = f"{explanations.plural(more, 'more change')} applied by the leader"
             self._log.log("elsewhere", text, now)

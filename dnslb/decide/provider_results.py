@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from dnslb.api.legacy_text import change_event
 from dnslb.decide import explanations
 from dnslb.decide.balancer_set import BalancerSet
+from dnslb.decide.change_status_tracker import change_id
 from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.events_and_actions import (
     MarkerClaimEnded,
@@ -22,6 +23,8 @@ from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.current_time import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.records import Change, Failure
+
+_IDS_LOGGED_MAX = 20
 
 
 class ProviderResults:
@@ -141,7 +144,8 @@ class ProviderResults:
             self._relocation.record_reading(zone, now)
             self._store.decisions.remember(zone.rrsets.values(), zone.proxied, result.attributes)
             for change, plan_id, _ in self._writer.confirm_unanswered_writes(zone, now):
-                self._log.log("applied", change_event(change.key, change.reason), now, plan=plan_id)
+                text = change_event(change.key, change.reason)
+                self._log.log("applied", text, now, plan=plan_id, id=change_id(zone.name, change))
         self._balancers.evaluate_soon(names)
 
     def _describe_applied(self, zone: str, change: Change, healthy: int | None) -> str:
@@ -169,13 +173,17 @@ class ProviderResults:
             # Otherwise, a name that was just published for the first time would be queued as urgent
             # without need.
             self._balancers.evaluate_soon(names)
+        approved = self._writer.approvals_of(plan)
         self._writer.record_outcome(event.outcome, now)
         if isinstance(result, Failure):
             if result.kind == "gated":
                 return
             self._log.count("write_failures", plan.zone)
             text = f"failed to update zone {plan.zone}: {result.sentence}"
-            self._log.log_failure("write-failed", text, result, now, plan=plan.id)
+            failed = ",".join(
+                change_id(plan.zone, change) for change in plan.changes[:_IDS_LOGGED_MAX]
+            )
+            self._log.log_failure("write-failed", text, result, now, plan=plan.id, id=failed)
             if result.kind == "refused" and len(names) == 1:
                 self._zones.repeat_lookups(names)
             self._stop_writing_if_fenced(result, now)
@@ -183,7 +191,10 @@ class ProviderResults:
         self._log.count("writes", plan.zone)
         for change in plan.changes:
             text = self._describe_applied(plan.zone, change, healthy.get(change.key.name))
-            self._log.log("applied", text, now, plan=plan.id)
+            ids = {"id": change_id(plan.zone, change)}
+            if change.key in approved:
+                ids["held"] = approved[change.key]
+            self._log.log("applied", text, now, plan=plan.id, **ids)
         if result.proxied and (zone := self._zones.by_name.get(plan.zone)) is not None:
             self._writer.confirm_proxied(zone, {c.key: plan.id for c in plan.changes}, now)
         for notice in result.notices:

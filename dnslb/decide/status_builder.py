@@ -150,6 +150,7 @@ class StatusBuilder:
             revision=self._revision,
             at=now,
             monitors=settings.monitors,
+            display_name=settings.display_name,
             loadbalancers=self._balancer_views,
             agents=agents,
             zones=self._zone_views,

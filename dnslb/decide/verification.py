@@ -48,6 +48,8 @@ class PropagationTracker:
         self._expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
         # The id of the plan of each zone's latest test write.
         self._test_writes: dict[str, str] = {}
+        self.change_ids: dict[RRsetKey, str] = {}
+        """The id of the latest change of each RRset that awaits verification, for the log."""
         self._revisions: dict[str, int] = {}
         # The zones whose expected records changed since they were last sent to the verifier.
         self._changed: set[str] = set()
@@ -110,7 +112,7 @@ class PropagationTracker:
                 f"{one.key}: change verified through the provider's API; the name is proxied, "
                 "so clients do not have to wait for a TTL to expire"
             )
-            self._journal.log("published", text, now, plan=one.plan_id)
+            self._log_verified(one, text, now)
         return confirmed
 
     def drop_outdated(self, leads: bool, now: Now) -> Iterator[None]:
@@ -275,7 +277,11 @@ class PropagationTracker:
         text = (
             f"{seen.expected.key}: verified on all queried name servers after {seen.took_s:.2f} s"
         )
-        self._journal.log("published", text, now, plan=seen.expected.plan_id)
+        self._log_verified(seen.expected, text, now)
+
+    def _log_verified(self, expected: ExpectedRRset, text: str, now: Now) -> None:
+        id_ = self.change_ids.pop(expected.key, "")
+        self._journal.log("published", text, now, plan=expected.plan_id, id=id_)
 
     def _log_overdue(self, zone: ZoneState, report: VerificationReport, now: Now) -> None:
         """Log when a name server's lag exceeds the verification timeout, and when it has caught up.

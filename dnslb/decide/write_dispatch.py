@@ -670,6 +670,13 @@ class WriteDispatcher:
         self.history.record_sent(outgoing, context.now)
         return [ApplyPlan(outgoing)]
 
+    def approvals_of(self, plan: Plan) -> dict[RRsetKey, str]:
+        """Return the ids of the approved held changes that a plan in flight writes, by RRset."""
+        found: dict[RRsetKey, str] = {}
+        for id_, (key, _) in self._approvals.get(plan.id, {}).items():
+            found[key] = f"{found[key]},{id_}" if key in found else id_
+        return found
+
     def record_outcome(self, outcome: WriteOutcome, now: Now) -> None:
         """Handle the result of a write: update the known records, or schedule a retry."""
         plan, result = outcome.plan, outcome.result
@@ -707,7 +714,9 @@ class WriteDispatcher:
             zone.record_receipt(plan, result, now)
             self._mark_written_names_in_sync(plan, zone)
             self.verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
-        if any(view.is_test_write for view in self.history.record_applied(plan, now)):
+        applied = self.history.record_applied(plan, now)
+        self.verification.change_ids |= {view.key: view.id for view in applied}
+        if any(view.is_test_write for view in applied):
             self.verification.note_test_write(plan.zone, plan.id)
         self._remember_written(plan, result, set() if zone is None else zone.keys_in_flight())
         changed = {change.key for change in plan.changes}
@@ -794,7 +803,8 @@ class WriteDispatcher:
             told = f"{done.change.reason} ({explanations.UNANSWERED})"
             found.append(done._replace(change=replace(done.change, reason=told)))
         if found:
-            self.history.record_confirmed_by_read(zone.name, found, now)
+            applied = self.history.record_confirmed_by_read(zone.name, found, now)
+            self.verification.change_ids |= {view.key: view.id for view in applied}
             plans = {one.change.key: one.plan_id for one in found}
             self.verification.expect(zone, plans, now)
             self.confirm_proxied(zone, plans, now)

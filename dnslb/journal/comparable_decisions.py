@@ -41,8 +41,12 @@ class DecisionFilter:
 
     def _reduce(self, line: AnyLine) -> AnyLine | None:
         match line:
+            case LogEntryLine(kind="verdict"):
+                return None  # Releases group these differently; `LoadBalancerLine` has the states.
             case LogEntryLine():
-                return structs.replace(line, message="")
+                # Older releases do not log the ids of applied changes.
+                fields = {k: v for k, v in line.fields.items() if k not in ("id", "held")}
+                return structs.replace(line, message="", fields=fields)
             case LoadBalancerLine():
                 return self._reduce_loadbalancer(line)
             case LoadBalancerRemovedLine(name=name):

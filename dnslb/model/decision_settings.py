@@ -259,6 +259,11 @@ class Settings:
         keepers = of_closest_zone(plain, self._providers_by_zone) or ()
         return next((one for one in keepers if one.name == said != holder.name), NO_PROVIDER)
 
+    def display_name(self, lb: str, subject: str) -> str:
+        """Name an override's subject in messages; one that is not configured keeps its id."""
+        names = self.by_name[lb].display_names if lb in self.by_name else {}
+        return names.get(subject) or subject.removesuffix(".")
+
     def unambiguous_name(self, name: str) -> str:
         """Return ``name`` in the form that selects only its own provider in an operator command."""
         provider = self.provider_of(name).name

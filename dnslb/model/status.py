@@ -462,6 +462,10 @@ class Status:
     """The number of monitors in each health state; None until votes have been counted."""
     sites: tuple[SiteView, ...] = ()
     recent: RecentVotes = field(default_factory=RecentVotes, repr=False)
+    display_name: Callable[[str, str], str] = field(
+        default=lambda _, subject: subject, repr=False, compare=False
+    )
+    """Names an override's subject within a load balancer; see `Settings.display_name`."""
     old_ttls: Mapping[RRsetKey, OldTtl] = field(default_factory=dict)
     """The RRsets whose TTL dnslb has lowered, also before a restart or under another leader."""
 

@@ -56,9 +56,7 @@ def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()
             f"characters long (TXT limit: {TEXT_BYTES_MAX}); choose a shorter owner-id"
         )
     if not _TOKEN.fullmatch(text):
-        raise InvalidValue(
-            f"cannot build an ownership marker from {token!r}: the owner id or nonce is empty"
-        )
+        raise InvalidValue("cannot build an ownership marker: the owner id or nonce is empty")
     begin = _NAMES
     for name in names:
         more = begin + quote(_APEX if name == zone else name.removesuffix(f".{zone}"), safe="")

@@ -317,7 +317,7 @@ class CommandActions(App[None]):
                     "this endpoint is drained because its Kubernetes node is cordoned; run "
                     f"kubectl uncordon {sanitize(node)}"
                 )
-            return active_overrides.clear_form(key, row.override, self.picture.at)
+            return active_overrides.clear_form(key, row.override, self.picture)
 
         await self._open_for_endpoints(of_one, bulk.clear_form)
 

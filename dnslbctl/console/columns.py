@@ -78,7 +78,7 @@ _MEMBERS = (
 def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
     agents = [agent["name"] for agent in rows.picture.agents]
     rows.minutes = next(count for count, least in _HISTORY_MINUTES_BY_WIDTH if width >= least)
-    heads = [_agent_heading(name, agents) for name in agents]
+    heads = [_agent_heading(name, agents, "…" if rows.terminal.unicode else "~") for name in agents]
     votes = [Column(head, max(len(head), 6)) for head in heads]
     room = width - _WIDTH_WITHOUT_VOTES - sum([column.width + 2 for column in votes])
     rows.per_agent = len(agents) <= AGENT_COLUMNS_MAX and room >= 0
@@ -97,7 +97,9 @@ def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
     )
 
 
-def _agent_heading(name: str, agents: Sequence[str]) -> str:
+def _agent_heading(name: str, agents: Sequence[str], mark: str) -> str:
     """Shorten an agent's name to nine characters, using its end if the start is ambiguous."""
-    alike = sum(other[:9] == name[:9] for other in agents) > 1
-    return name[-9:] if alike else name[:9]
+    if len(name) <= 9:
+        return name
+    alike = sum(other[:8] == name[:8] for other in agents) > 1
+    return mark + name[-8:] if alike else name[:8] + mark

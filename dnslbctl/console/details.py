@@ -52,7 +52,8 @@ def endpoint_details(rows: RowFormatter, key: Key | str, votes: Votes) -> list[L
     row = picture.find(key)
     if row is None:
         return []
-    return endpoint_lines(key[0], row, picture.agents, votes, rows, picture.dns_state(key[0], row))
+    name, where = picture.display_name(key), picture.dns_state(key[0], row)
+    return endpoint_lines(key[0], name, row, picture.agents, votes, rows, where)
 
 
 def change_details(rows: RowFormatter, key: str) -> list[Line]:

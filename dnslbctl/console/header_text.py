@@ -83,17 +83,29 @@ class BarRenderer:
             text.append(ink.displayable(words), ink.style(span_tone))
         text.append(" " * max(width - text.cell_len - len(clock) - 1, 1))
         text.append(clock, ink.style("dim"))
-        return text
+        return self._fit(text, width)
 
     def tabs(self, width: int, active: str) -> Text:
         """Render the tab bar, dropping row counts, then spacing, then problem indicators until it
         fits.
         """
-        for numbers, wrong, gap in ((True, True, 2), (False, True, 2), (False, True, 1)):
+        for numbers, wrong, gap in (
+            (True, True, 2),
+            (True, True, 1),
+            (False, True, 1),
+            (False, True, 0),
+        ):
             text = self._tabs(active, gap, numbers=numbers, wrong=wrong)
             if text.cell_len <= width:
                 return text
-        return self._tabs(active, 1 if width >= 60 else 0, numbers=False, wrong=False)
+        return self._fit(self._tabs(active, 0, numbers=False, wrong=False), width)
+
+    def _fit(self, text: Text, width: int) -> Text:
+        """Cut a bar that is too wide, and mark the cut."""
+        if text.cell_len > width:
+            text.truncate(max(width - 1, 0))
+            text.append(self._ink.ellipsis)
+        return text
 
     def _tabs(self, active: str, gap: int, *, numbers: bool, wrong: bool) -> Text:
         ink = self._ink
@@ -103,14 +115,15 @@ class BarRenderer:
             number, (trouble, tone) = counts.get(pane, ("", ("", "")))
             style = Style.from_meta({GO: f"pane('{pane}')"})
             here = pane == active
+            # The parentheses keep a count from being read as the next tab's key.
+            is_wrong = trouble and (wrong or pane == "now")
+            count = trouble if is_wrong else number if numbers else ""
             label = f" {i} {pane.capitalize()} "
             if here and not ink.colour:
                 label = f"[{label[1:-1]}]"
             text.append(label, (ink.label("key") if here else ink.style("")) + style)
-            if trouble and (wrong or pane == "now"):
-                text.append(f" {trouble}" if here else trouble, ink.style(tone) + style)
-            elif number and numbers:
-                text.append(f" {number}" if here else number, ink.style("dim") + style)
+            if count:
+                text.append(f"({count})", ink.style(tone if is_wrong else "dim") + style)
             text.append(" " * gap)
         text.rstrip()
         return text

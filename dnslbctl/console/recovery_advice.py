@@ -146,7 +146,7 @@ class RecoveryAdvisor:
                 f"only if {absent[0]} is permanently lost: remove it from the cluster (press 3, "
                 "then r)"
             )
-            steps.append(_step(gone, "dnslbctl", "raft", "remove_server", absent[0]))
+            steps.append(_step(gone, "dnslbctl", "raft", "remove-server", absent[0]))
         elif not self.in_pods:
             steps += self._quorum_recovery_steps(absent)
         return steps

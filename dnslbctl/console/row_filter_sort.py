@@ -5,7 +5,7 @@ A filter is a list of words that must all occur in a row's text, in any order an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 
 from dnslbctl.console.rows import is_lagging
 from dnslbctl.display_terms import event_label
@@ -124,8 +124,12 @@ def event_keys(picture: ViewModel, words: Sequence[str], _: str) -> list[Hashabl
     return [
         event["seq"]
         for event in reversed(picture.events)
-        if not words or matches(words, f"{event_label(event)} {event.get('message')}")
+        if not words or matches(words, " ".join([event_label(event), *_event_texts(event)]))
     ]
+
+
+def _event_texts(event: Mapping[str, object]) -> list[str]:
+    return [str(event.get(field, "")) for field in ("message", "lb", "id", "held")]
 
 
 KEYS: dict[str, Callable[[ViewModel, Sequence[str], str], list[Hashable]]] = {

@@ -150,7 +150,7 @@ class RowFormatter(RenderContext):
             word = f"{word} in {time_left(from_time(row.settles_at) - self.now_s)}"
         levels = row.recent_history(int(self.now_s // 60), self.minutes)
         return (
-            (f"  {sanitize(row.display_name)}", ""),
+            (f"  {sanitize(self.picture.display_name((lb, row.id)))}", ""),
             (f"{self.mark(mark)} {word}", tone),
             *self._votes(row),
             *self._history_cell(sparkline.parse_history(levels)),

@@ -106,6 +106,8 @@ class TextStyler:
     def __init__(self, *, colour: bool, unicode: bool, light: bool = False) -> None:
         self.colour = colour
         self.unicode = unicode
+        # The mark at the end of text that is cut.
+        self.ellipsis = "…" if unicode else ">"
         self.set_palette(LIGHT if light else DARK)
 
     def set_palette(self, palette: Palette) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dnslb.api.text import endpoint_name
+from dnslbctl.display_terms import shared_addresses
 from dnslbctl.output import Cell, Terminal, duration, sanitize, table
 
 if TYPE_CHECKING:
@@ -20,12 +22,21 @@ def availability_page(rows: Sequence[messages.Availability], terminal: Terminal)
     """Render the availability table, with each name's endpoints indented below it."""
     if not rows:
         return ["the journal has no data for that period"]
-    return table(_HEADER, map(_row, rows), terminal, right=range(1, len(_HEADER) - 1))
+    # Auto-detection tries checks that it then discards. They never have a health state.
+    measured = {(row["lb"], row["address"]) for row in rows if row["available"] is not None}
+    rows = [
+        r for r in rows if r["available"] is not None or (r["lb"], r["address"]) not in measured
+    ]
+    shared = shared_addresses(rows)
+    cells = (_row(row, is_shared=(row["lb"], row["address"]) in shared) for row in rows)
+    return table(_HEADER, cells, terminal, right=range(1, len(_HEADER) - 1))
 
 
-def _row(row: messages.Availability) -> Sequence[Cell]:
+def _row(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]:
     endpoint, withdrawal_s = row["endpoint"], row["withdrawal_seconds"]
-    name: Cell = (sanitize(row["lb"]), "bold") if endpoint is None else f"  {sanitize(endpoint)}"
+    name: Cell = (sanitize(row["lb"]), "bold")
+    if endpoint is not None:
+        name = f"  {sanitize(endpoint_name(row['address'] or '', endpoint if is_shared else ''))}"
     outages = str(row["outages"])
     return (
         name,

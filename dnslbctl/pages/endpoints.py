@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
+from dnslb.api.text import endpoint_name
 from dnslbctl import sparkline
 from dnslbctl.display_terms import (
     OVERRIDE_LABELS,
     STATES,
     RenderContext,
     describe_override,
+    shared_addresses,
     treatment_suffix,
 )
 from dnslbctl.output import (
@@ -21,7 +23,6 @@ from dnslbctl.output import (
     Terminal,
     duration,
     milliseconds,
-    record_value,
     sanitize,
     since,
     table,
@@ -56,6 +57,7 @@ def endpoints_page(
     if not endpoints:
         return ["no endpoints are configured"]
     minutes, active = _minutes(endpoints, terminal), _active_priorities(unfiltered or endpoints)
+    name = namer(unfiltered or endpoints)
     pending = {
         (change["name"], address)
         for change in changes
@@ -68,6 +70,7 @@ def endpoints_page(
         named_rows = [
             (
                 one["lb"],
+                name(one),
                 *_row(one, at, terminal, minutes),
                 _reason(one, active, why_unread, pending),
             )
@@ -81,8 +84,8 @@ def endpoints_page(
         if endpoint["lb"] != last:
             last = endpoint["lb"]
             rows.append(((last, "bold"), *("",) * (len(header) - 1)))
-        where, *others = _row(endpoint, at, terminal, minutes)
-        rows.append((f"  {where}", *others, _reason(endpoint, active, why_unread, pending)))
+        reason = _reason(endpoint, active, why_unread, pending)
+        rows.append((f"  {name(endpoint)}", *_row(endpoint, at, terminal, minutes), reason))
     return table(header, rows, terminal, right=(4,), optional=4)
 
 
@@ -102,7 +105,6 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
     odd = dns_differs_from_health(endpoint["counts_as"], published=endpoint["published"])
     trips = [format_round_trip(vote) for vote in endpoint["votes"].values()]
     return (
-        display_name(endpoint),
         (f"{terminal.mark(mark)} {word}", tone),
         (
             "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no",
@@ -187,15 +189,21 @@ def checks_own_address(endpoint: messages.Endpoint) -> bool:
     return f"://{address}:" in url or f"://[{address}]:" in url
 
 
-def display_name(endpoint: messages.Endpoint) -> str:
-    """Return an endpoint's check URL, or `ADDRESS (URL)` if they differ, and its site."""
-    url, address = endpoint["endpoint"], endpoint["address"]
-    site = [f"site {endpoint['site']}"] if endpoint.get("site") else []
-    if service := endpoint.get("service"):
-        url = f"{service}{url.removeprefix('tcp')}"
-    if not endpoint.get("asks") and checks_own_address(endpoint):
-        return f"{url} ({site[0]})" if site else url
-    return f"{record_value(address)} ({', '.join([endpoint.get('asks') or url, *site])})"
+def check_url(endpoint: messages.Endpoint) -> str:
+    """Return the URL of an endpoint's check, as the configuration or a browser would have it."""
+    url, service = endpoint["endpoint"], endpoint.get("service")
+    return endpoint.get("asks") or (f"{service}{url.removeprefix('tcp')}" if service else url)
+
+
+def namer(endpoints: Iterable[messages.Endpoint]) -> Callable[[messages.Endpoint], str]:
+    """Return a function that names each of these endpoints, with its check if that is needed."""
+    shared = shared_addresses(endpoints)
+
+    def name(one: messages.Endpoint) -> str:
+        check = check_url(one) if (one["lb"], one["address"]) in shared else ""
+        return endpoint_name(one["address"], check, one.get("site"))
+
+    return name
 
 
 def summarize_votes(endpoint: messages.Endpoint) -> str:
@@ -214,6 +222,7 @@ def summarize_votes(endpoint: messages.Endpoint) -> str:
 
 def endpoint_lines(
     lb: str,
+    name: str,
     row: EndpointRow,
     agents: Sequence[messages.Agent],
     votes: Votes,
@@ -229,7 +238,7 @@ def endpoint_lines(
     treated = treatment_suffix(row.state, row.counts_as)
     lines: list[Line] = [
         [
-            (sanitize(row.display_name), "bold"),
+            (sanitize(name), "bold"),
             (f" of {sanitize(lb)}  ", ""),
             (f"{sight.mark(mark)} {row.state}", tone),
             (
@@ -237,7 +246,7 @@ def endpoint_lines(
                 "",
             ),
         ],
-        [(sanitize(row.reason), "")],
+        [(sanitize(row.reason), ""), (f"  {sanitize(row.endpoint)}", "dim")],
     ]
     if row.override is not None:
         reason = f"  {sanitize(row.override['reason'])}"

@@ -20,7 +20,7 @@ def overrides_page(
     rows = [
         (
             order["kind"],
-            override_target(order["subject"]),
+            override_target(order),
             order["lb"] or "",
             order["by"],
             format_expiry(order["expires_at"], at),

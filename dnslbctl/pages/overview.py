@@ -178,7 +178,7 @@ def _overrides(orders: Sequence[messages.StandingOrder], sight: RenderContext) -
     if not ending:
         return spans
     first = min(ending, key=lambda order: order["expires_at"] or "")
-    target = sanitize(override_target(first["subject"]).partition(" (")[0]) or "all updates"
+    target = sanitize(override_target(first).partition(" (")[0]) or "all updates"
     left = time_left(from_time(first["expires_at"] or "") - sight.now_s)
     return [
         *spans,

@@ -180,7 +180,7 @@ def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
         where = f" in {order['lb']}" if order["lb"] else ""
         ends = format_expiry(order["expires_at"], at)
         age = since(order["created_at"], at)
-        text = f"{override_target(order['subject'])}{where}, {by_whom(order, age)}, {ends}"
+        text = f"{override_target(order)}{where}, {by_whom(order, age)}, {ends}"
         rows.append((OVERRIDE_LABELS[order["kind"]], (text, "" if order["expires_at"] else "warn")))
     if (more := status.get("overrides_total", 0) - len(orders)) > 0:
         rows.append(("", f"and {count(more, 'more override')}; see dnslbctl overrides"))

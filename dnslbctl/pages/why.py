@@ -32,9 +32,10 @@ from dnslbctl.output import (
 )
 from dnslbctl.pages.changes import SHOWN_MAX, addresses_per_cell, changes_page, is_rejected
 from dnslbctl.pages.endpoints import (
+    check_url,
     checks_own_address,
-    display_name,
     format_round_trip,
+    namer,
     summarize_votes,
 )
 
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 
 _OPEN_STATES = ("held", "failed", "applying", "pending")
 _EARLIER_MAX = 8
+_CHECKS_MAX = 4
 
 
 def why_page(
@@ -90,12 +92,12 @@ def why_page(
     if under_way:
         lines += ["", terminal.paint("changes in progress", "bold")]
         lines += changes_page(under_way, now, terminal, why.get("blockers", ()))
-    well = []
+    well, name_of = [], namer(why["endpoints"])
     for endpoint in sort_endpoints(why["endpoints"], ["state"]):
         if urgency(endpoint) == RANK_HEALTHY and not in_past:
             well.append(endpoint)
         else:
-            lines += ["", *_endpoint(endpoint, why, terminal, in_past=in_past)]
+            lines += ["", *_endpoint(endpoint, name_of(endpoint), why, terminal, in_past=in_past)]
     if well:
         lines += ["", *table(("",) * 6, _healthy_rows(well, why, terminal), terminal)]
     if past:
@@ -165,8 +167,11 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
         rows.insert(1, ("returned", (f"{addresses(answered)} (across all name servers)", "warn")))
     if sources:
         rows.append(("discovery", ", ".join(map(sanitize, sources))))
-    if why["plan_id"]:
-        rows.append(("log", f"search for plan={why['plan_id']}"))
+    if checks := [*dict.fromkeys(map(_check_pattern, why["endpoints"]))]:
+        rows.append(("check", addresses(checks, _CHECKS_MAX)))
+    if written := [change for change in why["changes"] if change["applied_at"]]:
+        newest = max(written, key=lambda change: change["applied_at"] or "")
+        rows.append(("log", f"search for id={newest['id']}"))
     if in_past and why["term"]:
         rows.append(("term", str(why["term"])))
     if why["gate"]:
@@ -176,6 +181,13 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
         ends = format_expiry(pause["expires_at"], now)
         rows.append(("paused", (f"{scope}, {by_whom(pause)}, {ends}", "warn")))
     return rows
+
+
+def _check_pattern(endpoint: messages.Endpoint) -> str:
+    """Return an endpoint's check with a placeholder for its address, such as `tcp://ADDRESS:25`."""
+    address = endpoint["address"]
+    host = f"[{address}]" if ":" in address else address
+    return check_url(endpoint).replace(f"://{host}:", "://ADDRESS:")
 
 
 def _desired_cell(published: list[str] | None, desired: list[str]) -> Cell:
@@ -206,7 +218,7 @@ def _healthy_rows(
     terminal: Terminal,
 ) -> Iterator[Sequence[Cell]]:
     """Yield one compact table row for each endpoint that needs no attention."""
-    at, answered = why["at"], why.get("answered")
+    at, answered, name_of = why["at"], why.get("answered"), namer(why["endpoints"])
     for endpoint in endpoints:
         mark, tone = STATES["up"]
         absent = "not in DNS yet" if endpoint["address"] in why["desired"] else "standby"
@@ -214,7 +226,7 @@ def _healthy_rows(
         trips = [format_round_trip(vote) for vote in votes.values()]
         said = [f"{agent}: {v['message']}" for agent, v in votes.items() if v["message"]]
         yield (
-            (display_name(endpoint), "bold"),
+            (name_of(endpoint), "bold"),
             (f"{terminal.mark(mark)} up for {since(endpoint['since'], at)}", tone),
             _dns_presence(endpoint, answered) or absent,
             summarize_votes(endpoint),
@@ -225,6 +237,7 @@ def _healthy_rows(
 
 def _endpoint(
     endpoint: messages.Endpoint,
+    name: str,
     why: messages.Why,
     terminal: Terminal,
     *,
@@ -232,17 +245,17 @@ def _endpoint(
 ) -> list[str]:
     at, answered = why["at"], why.get("answered")
     mark, tone = STATES[endpoint["state"]]
-    name = sanitize(display_name(endpoint))
     verdict = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
     absent = "DNS state unknown" if why["published"] is None else "not in DNS"
     where = _dns_presence(endpoint, answered) or absent
     treated = treatment_suffix(endpoint["state"], endpoint["counts_as"])
     held = f"{since(endpoint['since'], at)}{treated}, {where}"
-    lines = [f"{terminal.paint(name, 'bold')}  {verdict} for {held}"]
+    lines = [f"{terminal.paint(sanitize(name), 'bold')}  {verdict} for {held}"]
     lines += paragraph(_capital(endpoint["reason"]), terminal, 2)
     if override := endpoint["override"]:
         # Several addresses can share a check, so its URL would clear their overrides too.
-        target = endpoint["endpoint" if checks_own_address(endpoint) else "address"]
+        needs_url = checks_own_address(endpoint) and endpoint["endpoint"] in name
+        target = endpoint["endpoint" if needs_url else "address"]
         ends = f"--lb {why.get('alone', endpoint['lb'])} clear {target}"
         if site := override.get("site"):
             ends = f"clear site:{site}"

@@ -134,7 +134,7 @@ def test_only_the_dry_run_suffix_is_removed_from_a_reason() -> None:
 )
 def test_refusal_has_the_format_of_all_releases(why: str, step: str, kind: str) -> None:
     assert legacy_text.refusal(why, step) == f"{why}: {step}."
-    assert legacy_text.parse_refusal(f"{why}: {step}.") == (kind, why, step)
+    assert legacy_text.parse_refusal(f"{why}: {step}.") == (kind, why, step.replace("_", "-"))
 
 
 def test_colon_in_a_step_does_not_move_the_split_of_a_refusal() -> None:

@@ -153,7 +153,7 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
     new()
     capsys.readouterr()
     cluster("add", "d=127.0.0.4")
-    assert "dnslbctl raft add_voter d 127.0.0.4:3648" in capsys.readouterr().out
+    assert "dnslbctl raft add-voter d 127.0.0.4:3648" in capsys.readouterr().out
     cluster("join", "d.dnslb", "-dir", "d")
     assert "raft-first-members" not in settings(folder / "d/dnslb.toml")
     cluster("join", "a.dnslb", "-dir", "a")

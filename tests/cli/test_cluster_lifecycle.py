@@ -169,7 +169,7 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
     cluster("move", "a=127.0.0.6")
     cluster("move", "a=127.0.0.7")
     cluster("join", "a.dnslb", "-dir", "there")
-    assert "dnslbctl raft add_voter a 127.0.0.7:3648" in capsys.readouterr().out
+    assert "dnslbctl raft add-voter a 127.0.0.7:3648" in capsys.readouterr().out
     del before["raft-first-members"]
     assert settings(member / "dnslb.toml") == {**before, "raft-address": "127.0.0.7:3648"}
     assert "is the newest host file of a" in refused(folder, "old.dnslb", capsys)

@@ -118,7 +118,7 @@ def test_recover_creates_a_new_cluster_from_the_surviving_member(verb: Verb) -> 
     ]
     assert f"a is the only member of the new cluster {made.cluster_id}, epoch" in verb.out
     assert f"mv {verb.raft_dir}/b {verb.raft_dir}/b.old" in verb.out
-    assert "dnslbctl raft add_voter c 127.0.0.1:3652 " in verb.out
+    assert "dnslbctl raft add-voter c 127.0.0.1:3652 " in verb.out
     assert verb.run(*BOTH) == 1
     assert f"a is the only voter of cluster {made.cluster_id}" in verb.err
     assert RaftLog(SqliteStore(verb.raft_dir / "a")).configuration == made

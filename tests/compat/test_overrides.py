@@ -45,7 +45,7 @@ def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored: 
 
 @pytest.mark.parametrize(("subject", "stored"), SUBJECTS)
 def test_control_api_shows_the_subject_and_the_endpoint_id(subject: str, stored: str) -> None:
-    shown = override_list_entry(drain(subject))
+    shown = override_list_entry(drain(subject), World(settings()).start().status)
     assert (shown["subject"], shown["endpoint"]) == (subject, stored)
 
 

@@ -194,7 +194,7 @@ def test_burst_of_keys_has_same_effect_as_slow_typing(daemon: Daemon) -> None:
         await hands.burst("2", "G", "k", "d", *"disk", "tab", "home", "delete", "1")
         await hands.until(lambda: hands.forms == 1 and hands.form_value() == "1h")
         assert hands.form.values()["reason"] == "disk"
-        await hands.until_shown("http://192.0.2.11:80 of www.example.org")
+        await hands.until_shown("192.0.2.11 of www.example.org")
         await hands.burst("escape", "3", "G", "n", *"ber-5", "down", *"b:1")
         await hands.until(lambda: hands.forms == 1 and hands.form_value() == "b:1")
         assert hands.form.values()["id"] == "ber-5"
@@ -205,7 +205,7 @@ def test_burst_of_keys_has_same_effect_as_slow_typing(daemon: Daemon) -> None:
         assert hands.form.values()["kind"] == "force-up"
         words = (*"203.0.113.1x", "backspace", "2")
         await hands.burst("escape", "2", "slash", *words, "enter", "g", "d")
-        await hands.until_shown("http://203.0.113.12:80 of img.example.org")
+        await hands.until_shown("203.0.113.12 of img.example.org")
 
     drive(daemon.path, hand)
 
@@ -363,6 +363,6 @@ def test_form_shows_the_published_address_before_the_check(daemon: Daemon) -> No
     async def hand(hands: Hands) -> None:
         await to_endpoint(hands, "192.0.2.7")
         await hands.press("d")
-        await hands.until_shown("192.0.2.7 (http://10.0.0.7:80) of www.example.org, now up")
+        await hands.until_shown("192.0.2.7 of www.example.org, now up")
 
     drive(daemon.path, hand)

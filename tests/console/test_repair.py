@@ -54,7 +54,7 @@ def seen(about: StatusAlert, cluster: ClusterView = RAFT) -> ViewModel:
             RAFT,
             {
                 "on ams-3 (10.20.3.5): start it": "systemctl start dnslb",
-                "only if ams-3 is permanently lost": "dnslbctl raft remove_server ams-3",
+                "only if ams-3 is permanently lost": "dnslbctl raft remove-server ams-3",
             },
         ),
         (
@@ -163,11 +163,11 @@ def test_suspect_agent_step_tests_endpoint_that_others_see_up() -> None:
     [
         ("at a member: ", "at a member"),
         ("", "here"),
-        ("dnslbctl raft leadership_transfer; then ", "dnslbctl raft leadership_transfer; then"),
+        ("dnslbctl raft leadership-transfer; then ", "dnslbctl raft leadership-transfer; then"),
     ],
 )
 def test_command_for_another_member_becomes_copyable_step(said: str, what: str) -> None:
-    command = "dnslbctl raft add_voter ams-3 10.20.3.5:3648 0"
+    command = "dnslbctl raft add-voter ams-3 10.20.3.5:3648 0"
     picture = seen(row("info", "raft-waiting", "ams-3")._replace(next=f"{said}{command}"))
     assert [*RecoveryAdvisor(picture).steps_for(picture.status["attention"][0])] == [
         (what, command)

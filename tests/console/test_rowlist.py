@@ -34,7 +34,7 @@ def turned(name: str) -> dict[str, LoadBalancerView]:
 def test_the_cursor_follows_its_row(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("2", "G", "k", "k")
-        assert "http://192.0.2.10:80" in marked(hands)
+        assert " 192.0.2.10 " in marked(hands)
         before = marked(hands)
         daemon.shown.show(replace(CROWD, loadbalancers=turned("www.example.org")))
         await hands.until(lambda: rows(hands).keys[0] == "www.example.org")

@@ -23,7 +23,7 @@ from dnslbctl.console import header_content
 from dnslbctl.console.columns import columns
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.output import Terminal
-from dnslbctl.viewmodel import EndpointRow, ViewModel
+from dnslbctl.viewmodel import BalancerModel, EndpointRow, ViewModel
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, LONG_IDS, PAUSED, RAFT
 from tests.console.wire import wire
@@ -296,13 +296,18 @@ def test_banner_adds_no_full_stop_after_question_mark() -> None:
         assert said in banner[0]
 
 
-def test_an_endpoint_is_shown_as_it_is_written() -> None:
+def test_endpoint_shows_its_check_only_if_its_address_has_several() -> None:
     row = EndpointRow(
         "http://192.0.2.1:80/up?a=b", "192.0.2.1", "up", "living", True, "", "u", None, 0, 0, ""
     )
-    assert row.display_name == "http://192.0.2.1:80/up?a=b"
-    behind = row._replace(address="203.0.113.1")
-    assert behind.display_name == "203.0.113.1 http://192.0.2.1:80/up?a=b"
+    rows = [row, row._replace(endpoint="tcp://192.0.2.1:22"), row._replace(address="203.0.113.1")]
+    picture = ViewModel()
+    picture.lbs["a"] = BalancerModel("a", {}, rows)
+    assert [picture.display_name(("a", one.id)) for one in rows] == [
+        "192.0.2.1 (http://192.0.2.1:80/up?a=b)",
+        "192.0.2.1 (tcp://192.0.2.1:22)",
+        "203.0.113.1",
+    ]
 
 
 def test_uptime_advances_without_status_updates(daemon: Daemon) -> None:
@@ -322,7 +327,7 @@ def test_uptime_advances_without_status_updates(daemon: Daemon) -> None:
 @pytest.mark.parametrize(
     ("names", "heads"),
     [
-        (("identifier_1", "identifier_2"), ["ntifier_1", "ntifier_2"]),
+        (("identifier_1", "identifier_2"), ["…tifier_1", "…tifier_2"]),
         (("fra-1", "ams-3"), ["fra-1", "ams-3"]),
     ],
 )
@@ -388,7 +393,7 @@ def test_console_keeps_last_status_and_reconnects_after_daemon_outage(
                 hands.console.paint()
                 shown = hands.text.replace(str(between.path), "SOCKET")
                 assert "Showing data from 37s ago" in " ".join(shown.split())
-                assert "192.0.2.10:443" in shown, "the last picture stays"
+                assert " 192.0.2.10 " in shown, "the last picture stays"
                 await hands.press("d")
                 await hands.until_shown("commands are disabled: no connection")
                 assert hands.forms == 0

@@ -22,7 +22,7 @@ def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> 
     world.wait(5)
     answer = world.command("drain", A)
     assert answer.ok
-    assert answer.sentence == f"{A} ({SHARED}) in {WWW} is drained"
+    assert answer.sentence == f"{A} in {WWW} is drained"
     assert world.dns(WWW) == (B,)
     assert not world.command("drain", B, insist=True).ok
     assert world.command("clear", A).ok
@@ -121,7 +121,7 @@ def test_commands_accept_every_spelling_of_an_endpoint(called: str) -> None:
     world.vote_all("up")
     world.wait(5)
     answer = world.command("drain", called)
-    assert answer.sentence == f"https://[2001:db8::1]:443 in {WWW} is drained"
+    assert answer.sentence == f"2001:db8::1 in {WWW} is drained"
     assert world.command("clear", called).ok
 
 
@@ -135,7 +135,7 @@ def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     assert world.command("drain", A).ok
     answers = [world.command("clear", A) for _ in range(2)]
     assert [answer.ok for answer in answers] == [True, True]
-    assert answers[1].sentence.startswith(f"no override to clear for tcp://{A}:80")
+    assert answers[1].sentence.startswith(f"no override to clear for {A}")
     for wrong in ("192.0.2.9", "site:ham", WWW):
         assert not world.command("clear", wrong).ok
     assert not world.command("clear", A, lb="api.example.org").ok

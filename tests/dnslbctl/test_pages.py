@@ -21,7 +21,7 @@ from dnslbctl.display_terms import override_target
 from dnslbctl.endpoint_filters import sort_endpoints
 from dnslbctl.output import Terminal, sanitize, text_of, time_left
 from dnslbctl.pages.changes import changes_page, last_write, no_changes_in_period
-from dnslbctl.pages.endpoints import display_name, endpoints_page
+from dnslbctl.pages.endpoints import check_url, endpoints_page
 from dnslbctl.pages.events import event_line
 from dnslbctl.pages.headline import headline
 from dnslbctl.pages.members import members_page
@@ -272,20 +272,13 @@ def test_service_check_is_shown_with_its_scheme_only_on_request() -> None:
     )
     assert named == {**plain, "service": "mysql"}
     assert "service" not in plain
-    assert display_name(named) == "mysql://192.0.2.1:3306"
+    assert check_url(named) == "mysql://192.0.2.1:3306"
 
 
-@pytest.mark.parametrize(
-    ("subject", "shown"),
-    [
-        ("http://10.0.0.7:80/=192.0.2.7", "192.0.2.7 (http://10.0.0.7:80/)"),
-        ("tcp://10.0.0.7:80=2001:db8::7", "2001:db8::7 (tcp://10.0.0.7:80)"),
-        ("http://10.0.0.7:80/?full=1", "http://10.0.0.7:80/?full=1"),
-        ("b.example.org.", "b.example.org"),
-    ],
-)
-def test_override_target_is_shown_like_other_endpoints(subject: str, shown: str) -> None:
-    assert override_target(subject) == shown
+def test_override_target_is_the_label_or_the_subject_from_an_older_daemon() -> None:
+    order: Any = {"subject": "tcp://192.0.2.7:80"}
+    assert override_target(order) == "tcp://192.0.2.7:80"
+    assert override_target({**order, "label": "192.0.2.7"}) == "192.0.2.7"
 
 
 def test_voter_that_has_not_responded_since_the_election_degrades_the_headline() -> None:

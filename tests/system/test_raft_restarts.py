@@ -197,7 +197,7 @@ def the_database_is_damaged(cluster: Cluster) -> None:
     seat.process = None
     assert process.wait(timeout=PATIENCE_S) == 1
     assert "is damaged" in seat.log
-    assert "'dnslbctl raft remove_server NAME' on one of them" in seat.log
+    assert "'dnslbctl raft remove-server NAME' on one of them" in seat.log
     assert store.read_bytes() == bytes(content)
     drain(cluster, leader, "while it is broken")
     cluster.raft(leader, "--yes", "remove_server", name, "0")

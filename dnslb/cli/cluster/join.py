@@ -245,7 +245,7 @@ def _join_member(file: HostFile, places: InstallTarget) -> None:
     _start_member(file.id, places, changed)
     if has_moved:
         print(
-            f"Then give the cluster this member's new address: dnslbctl raft add_voter {file.id} "
+            f"Then give the cluster this member's new address: dnslbctl raft add-voter {file.id} "
             f"{file.address}"
         )
 

@@ -123,7 +123,7 @@ def add(
     maker.check((*members, *more))
     maker.write_new((*members, *more))
     for one, address in members.items():
-        print(f"Then, on another member: dnslbctl raft add_voter {one} {address}")
+        print(f"Then, on another member: dnslbctl raft add-voter {one} {address}")
     if before.voting:
         names = " and ".join((*members, *more))
         who = "the new host" if len(members) + len(more) == 1 else "the new hosts"
@@ -162,7 +162,7 @@ def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
         print(f"  raft-moved = {json.dumps(moves)}")
     for one, address in members.items():
         print(
-            f"Then, on any member that can reach the leader: dnslbctl raft add_voter {one} "
+            f"Then, on any member that can reach the leader: dnslbctl raft add-voter {one} "
             f"{address}"
         )
     if moves:
@@ -184,7 +184,7 @@ def remove(names: Sequence[str], directory: Path) -> None:
     )
     for name in dict.fromkeys(names):
         if name in before.members:
-            print(f"  on another member: dnslbctl raft remove_server {name}")
+            print(f"  on another member: dnslbctl raft remove-server {name}")
         if before.voting:
             print(f"  on all members: remove {name} from `agents`, and run dnslbctl reload")
         print(f"  on {name}, if it still exists: stop dnslb, and delete its keys and its state")

@@ -662,7 +662,8 @@ def override_and_pause_alerts(
         if now.wall < warning_wall or warning_wall == override.expires_wall:
             continue
         where = f" in {override.lb}" if override.lb else ""
-        text = f"{override.endpoint}{where} is {explanations.describe_override(override)}"
+        shown = settings.display_name(override.lb, override.endpoint)
+        text = f"{shown}{where} is {explanations.describe_override(override)}"
         facts = AlertFacts(name=settings.unambiguous_name(override.lb) if override.lb else "")
         only = f" --lb {facts.name}" if facts.name else ""
         subject = shlex.quote(override.endpoint)

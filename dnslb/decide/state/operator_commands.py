@@ -208,9 +208,9 @@ def _override(
         raise CommandRefused(f"too many overrides (limit {_OVERRIDES_MAX}); clear some first")
     if kind == "drain":
         _check_drains(found, command.insist, live)
-    called = dict(_override_key_and_label(balancer, endpoint) for balancer, endpoint in found)
+    called = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in found)
     overrides = _spreading(_build_overrides(command, kind, called, live, now), command, found)
-    labels = _label_endpoints((label, lb) for (lb, _), label in called.items())
+    labels = _label_endpoints(called, live)
     sentence = (
         f"{explanations.join_limited(labels)} {explanations.is_or_are(labels)} "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
@@ -221,11 +221,11 @@ def _override(
     )
 
 
-def _label_endpoints(pairs: Iterable[tuple[str, str]]) -> list[str]:
-    """Return ``ENDPOINT in NAME and NAME`` for each endpoint of (endpoint, name) pairs."""
+def _label_endpoints(keys: Iterable[tuple[str, str]], live: CommandContext) -> list[str]:
+    """Return ``ENDPOINT in NAME and NAME`` for each endpoint in these override keys."""
     names: dict[str, list[str]] = {}
-    for label, lb in pairs:
-        names.setdefault(label.removesuffix("."), []).append(lb)
+    for lb, subject in keys:
+        names.setdefault(live.settings.display_name(lb, subject), []).append(lb)
     return [
         f"{label} in {' and '.join(lbs) if len(lbs) == 2 else explanations.join_limited(lbs)}"
         for label, lbs in names.items()
@@ -277,13 +277,6 @@ def _spreading(
         return overrides
     first, *others = (replace(one, address=address) for one in overrides)
     return (replace(first, covered=tuple(covered)), *others)
-
-
-def _override_key_and_label(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], str]:
-    """Return the key for an override of this endpoint, and the endpoint's display name."""
-    lb = balancer.lb
-    is_by_address = lb.policy.is_cname or endpoint in lb.visits.checks
-    return override_key(lb, endpoint), endpoint.address if is_by_address else endpoint.display_name
 
 
 def _override_site(
@@ -430,12 +423,7 @@ def _clear(command: Command, live: CommandContext) -> AcceptedCommand:
     if not found:
         return _already_clear(command, live)
     keys = tuple((name, id_) for name, id_, _ in found)
-    labels = explanations.join_limited(
-        _label_endpoints(
-            (id_ if id_ == endpoint.address else endpoint.display_name, name)
-            for name, id_, endpoint in found
-        )
-    )
+    labels = explanations.join_limited(_label_endpoints(keys, live))
     sentence = f"{'override' if len(found) == 1 else 'overrides'} cleared for {labels}"
     lbs = tuple(dict.fromkeys(name for name, _, _ in found))
     addresses = tuple(dict.fromkeys(endpoint.address for _, _, endpoint in found))
@@ -458,7 +446,7 @@ def _already_clear(command: Command, live: CommandContext) -> AcceptedCommand:
     still applies to it.
     """
     found, is_site = _resolve_endpoints(command, live), site_in(command.subjects[0]) is not None
-    spoken = dict.fromkeys(endpoint.display_name for _, endpoint in found)
+    spoken = dict.fromkeys(b.lb.display_names[endpoint.id] for b, endpoint in found)
     labels = command.subjects[0] if is_site else explanations.join_limited([*spoken])
     where = f" in {to_qualified_name(command.lb)}" if command.lb else ""
     for balancer, endpoint in found:

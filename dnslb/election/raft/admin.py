@@ -81,7 +81,7 @@ class MembershipChanges:
             if before is not None and before.suffrage == "voter" and suffrage == "nonvoter":
                 raise CommandRefused(
                     f"{member_id} is already a voter. To make it a non-voter, run `dnslbctl "
-                    f"raft demote_voter {member_id}`."
+                    f"raft demote-voter {member_id}`."
                 )
             try:
                 wanted = await self._probe_member(member_id, address, suffrage)
@@ -102,7 +102,7 @@ class MembershipChanges:
                     )
                 raise CommandRefused(
                     f"{member_id} is already a member, but now runs with a different state "
-                    f"directory. Run `dnslbctl raft remove_server {member_id}` first, then add "
+                    f"directory. Run `dnslbctl raft remove-server {member_id}` first, then add "
                     "it again."
                 )
             if suffrage == "nonvoter" or (before is not None and before.suffrage == "voter"):
@@ -119,7 +119,7 @@ class MembershipChanges:
             if own is None or (own.address, own.suffrage) != (address, suffrage):
                 raise CommandRefused(
                     f"{member_id} is the leader, so it cannot change its own membership. Run "
-                    "`dnslbctl raft leadership_transfer` first."
+                    "`dnslbctl raft leadership-transfer` first."
                 )
             return own
         taken = [one.id for one in self._configuration.members if one.address == address]
@@ -128,7 +128,7 @@ class MembershipChanges:
                 ""
                 if taken[0] in self._living()
                 else (
-                    ", which is not responding. To replace it, run `dnslbctl raft remove_server "
+                    ", which is not responding. To replace it, run `dnslbctl raft remove-server "
                     f"{taken[0]}` first"
                 )
             )
@@ -185,7 +185,7 @@ class MembershipChanges:
         raise CommandRefused(
             f"{failure} dnslb tried to undo the membership change for {member_id}, but a "
             "quorum has not confirmed that yet. Check the membership with `dnslbctl raft "
-            "get_configuration`."
+            "get-configuration`."
         )
 
     def _caught_up(self, member_id: str) -> bool:
@@ -300,7 +300,7 @@ class MembershipChanges:
         if finished is None or finished.outcome != "applied":
             raise CommandRefused(
                 "Leadership was lost during the membership change, so it may or may not have "
-                "been applied. Check with `dnslbctl raft get_configuration`."
+                "been applied. Check with `dnslbctl raft get-configuration`."
             )
         return finished.index
 

@@ -33,12 +33,12 @@ class AlertText(NamedTuple):
 
 def add_voter_command(member_id: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the command that adds a member as a voter."""
-    return f"{RAFT} add_voter {member_id} {address}"
+    return f"{RAFT} add-voter {member_id} {address}"
 
 
 def replace_member_commands(old: str, new: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the commands that replace a member whose directory or id has changed."""
-    return f"{RAFT} remove_server {old}; then {add_voter_command(new, address)}"
+    return f"{RAFT} remove-server {old}; then {add_voter_command(new, address)}"
 
 
 def issue_certificate_step(member_id: str) -> str:
@@ -94,7 +94,7 @@ def unreachable_member_alert(
     """
     step = (
         f"start {member_id}, or fix the network between it and {leader}; only if it is "
-        f"permanently lost, run {RAFT} remove_server {member_id}"
+        f"permanently lost, run {RAFT} remove-server {member_id}"
     )
     if known_step:
         # The specific advice may be wrong, so append the general advice. For example, a connection
@@ -258,7 +258,7 @@ def missed_bootstrap_alert(me: str, address: str, there: str, cluster_id: str) -
 
 def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
     """Return the alert for a bootstrap in which some initial members are not voters yet."""
-    names, command = join_names(without_vote), f"{RAFT} remove_server {without_vote[0]}"
+    names, command = join_names(without_vote), f"{RAFT} remove-server {without_vote[0]}"
     return AlertText(
         "info",
         f"bootstrap is waiting for {names} to catch up with the leader, so DNS is not updated yet",

@@ -140,7 +140,7 @@ def why_change_refused(change: ConfigurationChange, *, leader: str) -> str | Non
     if leader not in new.voters:
         return (
             f"{leader} is the leader, so it must remain a voter. Run `dnslbctl raft "
-            "leadership_transfer` first."
+            "leadership-transfer` first."
         )
     for member in new.members:
         before = old.find(member.id)

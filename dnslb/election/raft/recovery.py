@@ -60,7 +60,7 @@ def inspect_lost_cluster(journal: RaftLog, member_id: str) -> LostCluster:
     if not newest.cluster_id:
         raise CommandRefused(
             f"{member_id} does not belong to a cluster yet, so there is nothing to recover. To "
-            "add it to an existing cluster, use `dnslbctl raft add_voter`. To create a new "
+            "add it to an existing cluster, use `dnslbctl raft add-voter`. To create a new "
             "cluster, start it with --raft-bootstrap."
         )
     known: dict[str, RaftServer] = {}

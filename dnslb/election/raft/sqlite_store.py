@@ -491,7 +491,7 @@ def _advice() -> str:
     return (
         "dnslb never resets the store automatically, because it may hold an election vote or "
         "the only copy of recent changes. If the other members have a leader, run 'dnslbctl "
-        "raft remove_server NAME' on one of them, move this directory away, and restart this "
+        "raft remove-server NAME' on one of them, move this directory away, and restart this "
         "member; dnslbctl status then shows how to add it again. If they have no leader, "
         "restore a backup of the whole directory. A backup is safe only if this member has "
         "not run since it was taken."

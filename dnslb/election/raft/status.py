@@ -580,7 +580,7 @@ class ClusterStatus:
             )
             step = (
                 f"stop this process, and start {me.id} on its original state directory; do not "
-                "use remove_server, which would remove the real member"
+                "use remove-server, which would remove the real member"
             )
             rows[COPY, me.id] = AlertText("critical", sentence, step)
         elif member.role == "waiting":
@@ -713,7 +713,7 @@ class ClusterStatus:
         # The leader cannot change its own address while there are other voters.
         is_alone = member.configuration.voters == {me.id}
         hands_over = member.role == "leader" and not is_alone
-        before = f"{alert_text.RAFT} leadership_transfer; then " if hands_over else ""
+        before = f"{alert_text.RAFT} leadership-transfer; then " if hands_over else ""
         return f"run {before}{self._command_to_add}"
 
     def _add_member_alerts(self, rows: _AlertsByKey, now: float) -> None:
@@ -759,7 +759,7 @@ class ClusterStatus:
                 )
         for peer, (_, sentence) in self._clone_failures.items():
             step = (
-                f"stop the clone, and leave the real {peer} running. Do not use remove_server, "
+                f"stop the clone, and leave the real {peer} running. Do not use remove-server, "
                 f"which would remove the real {peer}"
             )
             rows[COPY, peer] = AlertText("warning", sentence, step)
@@ -771,7 +771,7 @@ class ClusterStatus:
                 )
                 lost = failure.spoken and known is not None
                 if known is not None and known.suffrage == "nonvoter":
-                    step = step.replace("add_voter", "add_nonvoter")
+                    step = step.replace("add-voter", "add-nonvoter")
                 sentence = failure.sentence.removesuffix(".")
                 rows[REFUSED, peer] = AlertText("warning" if lost else "info", sentence, step)
 

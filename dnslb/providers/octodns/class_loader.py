@@ -24,6 +24,7 @@ from dnslb.providers.redaction import Scrubber
 DETAIL_MAX = 65_536
 """The maximum length of a third-party error text. It is shortened further after redaction."""
 
+_CAUSES_MAX = 10
 _REFUSED = frozenset({"SupportsException", "ValidationError", "UnsafePlan"})
 _UNAUTHORIZED = (
     "unauthor",
@@ -96,9 +97,20 @@ def _classify_error(error: BaseException) -> Kind:
     return "refused" if any(word in words for word in _UNAUTHORIZED) else "temporary"
 
 
+def _root_cause(error: OSError) -> str:
+    """Describe the innermost OS error; requests wraps it in the reprs of urllib3's objects."""
+    inner: BaseException | None = error
+    for _ in range(_CAUSES_MAX):
+        if (inner := inner and (inner.__cause__ or inner.__context__)) is None:
+            break
+        error = inner if isinstance(inner, OSError) else error
+    where = f"{error.filename}: " if error.filename else ""
+    return f"{where}{error.strerror or error}"
+
+
 def _text(error: BaseException) -> str:
     try:
-        text = str(error)
+        text = _root_cause(error) if isinstance(error, OSError) else str(error)
     except Exception:  # noqa: BLE001 - an exception that cannot even be shown still has a type
         text = ""
     return f"{type(error).__name__}: {text}"[:DETAIL_MAX].removesuffix(": ")

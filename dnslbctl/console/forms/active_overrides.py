@@ -47,19 +47,21 @@ class ClearForm(PreviewedForm):
         return (order if self.lb is None else {**order, "lb": self.lb},)
 
 
-def clear_form(key: Key, override: messages.EndpointOverride, at: str) -> Form:
-    what = _describe_override(key, override, at)
+def clear_form(key: Key, override: messages.EndpointOverride, picture: ViewModel) -> Form:
+    what = _describe_override(key, override, picture)
     if site := override.get("site"):
         return ClearForm("Clear", what, (), "Clear", subject=f"site:{site}")
     return ClearForm("Clear", what, (), "Clear", subject=key[1], lb=key[0])
 
 
-def _describe_override(key: Key, override: messages.EndpointOverride, at: str) -> tuple[Line, Line]:
+def _describe_override(
+    key: Key, override: messages.EndpointOverride, picture: ViewModel
+) -> tuple[Line, Line]:
     reason = f": {sanitize(override['reason'])}"
-    order: Line = [(sanitize(describe_override(override, at)), "held"), (reason, "")]
+    order: Line = [(sanitize(describe_override(override, picture.at)), "held"), (reason, "")]
     if site := override.get("site"):
         return [(f"site {sanitize(site)}", "bold")], order
-    return [(sanitize(key[1]), "bold"), (f" of {sanitize(key[0])}", "")], order
+    return [(sanitize(picture.display_name(key)), "bold"), (f" of {sanitize(key[0])}", "")], order
 
 
 @dataclass(frozen=True)
@@ -124,7 +126,7 @@ def active_drain_form(key: Key, override: messages.EndpointOverride, picture: Vi
     site = override.get("site")
     subject = f"site:{site}" if site else key[1]
     order = find_drain(picture, subject, key[0]) or find_drain(picture, subject, None)
-    ending = clear_form(key, override, picture.at)
+    ending = clear_form(key, override, picture)
     # The drain's details arrive with the daemon's next event. Until then, the form can clear the
     # drain but not extend it.
     if order is None:

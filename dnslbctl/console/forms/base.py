@@ -142,6 +142,8 @@ def command_request(kind: str, subjects: list[str], **more: object) -> FormReque
 def format_command_line(*words: str, **options: str | None) -> str:
     """Format a shell-quoted `dnslbctl` command line, with `--lb` and `--yes` before the command."""
     front = ["dnslbctl"]
+    if words[0] == "raft":
+        words = ("raft", words[1].replace("_", "-"), *words[2:])
     if (lb := options.pop("lb", None)) is not None:
         front += ["--lb", lb]
     if options.pop("yes", None) is not None:

@@ -153,9 +153,9 @@ class AddMemberForm(Form):
         if self.command == "add_nonvoter":
             if votes:
                 return [
-                    warning_line("it is already a voter; use demote_voter to make it a non-voter")
+                    warning_line("it is already a voter; use demote-voter to make it a non-voter")
                 ]
-            return [text_line("it replicates the log but does not vote; add_voter promotes it")]
+            return [text_line("it replicates the log but does not vote; add-voter promotes it")]
         lost = sum(map(is_unreachable, voters))
         so = _describe_quorum_change(voters, lost, len(voters) + 1)
         if lost:
@@ -220,7 +220,7 @@ class DemoteOrRemoveForm(Form):
             so.append(warning_line("it is the leader: DNS updates pause until another takes over"))
         if self.command == "remove_server":
             so.append(
-                text_line("stop the member afterwards; add_voter can re-add it with its data")
+                text_line("stop the member afterwards; add-voter can re-add it with its data")
             )
         return FormEvaluation(
             verb, request, (*so, meaning), wrong, forbids, needs_confirmation=True

@@ -22,7 +22,7 @@ from dnslbctl.console.forms.preview import (
     warning_line,
 )
 from dnslbctl.display_terms import describe_override
-from dnslbctl.output import Line, count, format_expiry, record_value, sanitize
+from dnslbctl.output import Line, count, format_expiry, sanitize
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.viewmodel import EndpointRow, Key, ViewModel
 
@@ -40,11 +40,9 @@ class EndpointForm(PreviewedForm):
 
     def describe_target(self, picture: ViewModel) -> tuple[Line, ...]:
         """Describe the endpoint's current state, and any override that this one would replace."""
-        lb, name = self.key
+        lb, name = self.key[0], picture.display_name(self.key)
         if (row := picture.find(self.key)) is None:
             return ()
-        if row.id != row.endpoint:
-            name = f"{record_value(row.address)} ({row.endpoint})"
         tone = {"up": "ok", "down": "bad"}.get(row.state, "warn")
         state: Line = [
             (sanitize(name), "bold"),

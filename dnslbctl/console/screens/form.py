@@ -93,9 +93,7 @@ class FormScreen(OverlayScreen):
                 yield StyledText(self._ink, name="verdict")
                 with Horizontal(id="buttons"):
                     yield Button("Cancel", id="cancel", compact=True)
-                    kind: Literal["warning", "primary"]
-                    kind = "warning" if self.form.danger else "primary"
-                    yield Button(self.form.button, id="do", variant=kind, compact=True)
+                    yield Button(self.form.button, id="do", compact=True)
 
     def _row(self, field: Field) -> ComposeResult:
         with Horizontal(classes="field", id=f"row-{field.name}"):

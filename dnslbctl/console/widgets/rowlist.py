@@ -143,7 +143,7 @@ class RowList(Widget, can_focus=True):
         self._clock = clock
         self._used_at = self._jumped_at = -math.inf
         self._is_moved = False
-        self._ellipsis, self._thumb = ("…", "┃") if ink.unicode else (">", "#")
+        self._thumb = "┃" if ink.unicode else "#"
         self._gap = "…" if ink.unicode else "~"
         self._mark = "●" if ink.unicode else "*"
         self._sort_mark = "▾" if ink.unicode else "*"
@@ -243,11 +243,13 @@ class RowList(Widget, can_focus=True):
         spare = max(width - need(), 0)
         weights = sum(column.weight for _, column in shown if not column.width)
         self._layout = []
+        left = width
         for i, column in shown:
-            cells = column.width
-            if not cells:
-                cells = column.least + spare * column.weight // weights
-            self._layout.append((i, cells))
+            cells = column.width or column.least + spare * column.weight // weights
+            # Narrow a column at the pane's edge, so that its cells are cut with a mark.
+            if left > 0:
+                self._layout.append((i, min(cells, left)))
+            left -= cells + 2
         self._scroll_to_cursor()
         self._drawn.clear()
         self._base = None
@@ -338,9 +340,8 @@ class RowList(Widget, can_focus=True):
                 cells = tuple((self._heading(column), "head") for column in self.columns)
                 return self._strip(cells, base, "  ", thumb=False)
             case (False, str() as text, bool() as thumb):
-                segments = [
-                    Segment(f"  {self._ink.displayable(text)}", base + self._ink.style("dim"))
-                ]
+                text = self._cut(f"  {self._ink.displayable(text)}", self.size.width)
+                segments = [Segment(text, base + self._ink.style("dim"))]
                 return Strip(segments).adjust_cell_length(self.size.width, base)
         raise AssertionError(look)
 
@@ -388,7 +389,7 @@ class RowList(Widget, can_focus=True):
             return text
         if cell_len(text) <= width:
             return text
-        return set_cell_size(text, max(width - 1, 0)) + self._ellipsis
+        return set_cell_size(text, max(width - 1, 0)) + self._ink.ellipsis
 
     # ------------------------------------------------------------------------------------ moving
 

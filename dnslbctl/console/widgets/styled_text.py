@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from rich.cells import cell_len
+from rich.segment import Segment
 from rich.text import Text
 from textual.events import Click
+from textual.strip import Strip
 from textual.widgets import Static
 
 from dnslbctl.console.styles import TextStyler
@@ -62,6 +65,15 @@ class StyledText(Static):
         fits = width, len(text.wrap(self.app.console, width)) if width else 0
         self.update(text, layout=fits != self._fits)
         self._fits = fits
+
+    def render_line(self, y: int) -> Strip:
+        """Render a line, and mark the last visible one if the widget is too short for the text."""
+        strip, (width, height) = super().render_line(y), self.content_size
+        if y != height - 1 or self.line_count <= height:
+            return strip
+        end = max(min(cell_len(strip.text.rstrip()), width - 2), 0)
+        mark = Segment(f" {self._ink.ellipsis}".ljust(width - end), self.rich_style)
+        return Strip([*strip.crop(0, end), mark], width)
 
     async def on_click(self, event: Click) -> None:
         if (action := event.style.meta.get(GO)) is not None:

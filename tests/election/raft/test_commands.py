@@ -64,7 +64,7 @@ async def test_a_nonvoter_is_added_promoted_and_demoted(
         assert suffrages(a)["c"] == "nonvoter"
         index(await a.raft("add_voter", "c", "c:1", "0"))
         assert suffrages(a)["c"] == "voter"
-        assert "dnslbctl raft demote_voter" in await refused(a, "add_nonvoter", "c", "c:1", "0")
+        assert "dnslbctl raft demote-voter" in await refused(a, "add_nonvoter", "c", "c:1", "0")
         first = index(await a.raft("demote_voter", "c", "0"))
         assert suffrages(a)["c"] == "nonvoter"
         assert index(await a.raft("demote_voter", "c", "0")) == first
@@ -103,7 +103,7 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
         index(await a.raft("add_voter", "c", "c:1", "0"))
         c.directory.rename(tmp_path / "lost")
         await made.open("c")
-        assert "remove_server c` first" in await refused(a, "add_voter", "c", "c:1", "0")
+        assert "remove-server c` first" in await refused(a, "add_voter", "c", "c:1", "0")
         index(await a.raft("remove_server", "c", "0"))
         index(await a.raft("add_voter", "c", "c:1", "0"))
         assert suffrages(a)["c"] == "voter"
@@ -297,7 +297,7 @@ async def test_unknown_command_or_wrong_argument_count_is_refused(
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):
         assert "unknown raft command 'elect'" in await refused(a, "elect")
-        assert "add_voter takes 3 arguments, not 1" in await refused(a, "add_voter", "b")
+        assert "add-voter takes 3 arguments, not 1" in await refused(a, "add_voter", "b")
         assert len(ARGUMENTS) == 20
         assert ARGUMENTS.keys() > LEADER_COMMANDS > MUTATING_COMMANDS
 
@@ -311,7 +311,7 @@ async def test_a_member_that_is_alone_records_its_new_address(
         await a.raft("add_voter", "a", "a:1", "0")
         await made.open("b")
         await a.raft("add_voter", "b", "b:1", "0")
-        assert "raft leadership_transfer" in await refused(a, "add_voter", "a", "elsewhere:1", "0")
+        assert "raft leadership-transfer" in await refused(a, "add_voter", "a", "elsewhere:1", "0")
 
 
 @pytest.mark.parametrize("lost", ["a", "b"])

@@ -102,7 +102,7 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         a = made.daemons["a"]
         assert a.member.view().leader is None
         assert f"the cluster {cluster}, to which b already belongs" in a.rows[WAITING, "a"]
-        assert "remove_server a; then dnslbctl raft add_voter a a:1" in a.steps[WAITING, "a"]
+        assert "remove-server a; then dnslbctl raft add-voter a a:1" in a.steps[WAITING, "a"]
         leader = await made.wait_lease(but="a")
         # One of three, and a knows nothing any more.
         other = "c" if leader.name == "b" else "b"

@@ -128,11 +128,11 @@ async def test_waiting_node_suggests_the_id_of_a_stopped_sibling_member(
         b = await made.open("b")
         await trio.sleep(2)
         assert b.steps[WAITING, "b"].startswith(
-            "run on a current member: dnslbctl raft add_voter b b:1 0"
+            "run on a current member: dnslbctl raft add-voter b b:1 0"
         )
         await made.shut(a)
         c = await made.open("c")
         await trio.sleep(2)
         assert 'instance-identifier = "a"' in c.steps[WAITING, "c"]
-        assert "add_voter c c:1" in c.steps[WAITING, "c"]
+        assert "add-voter c c:1" in c.steps[WAITING, "c"]
         assert c.severities[WAITING, "c"] == "info"

@@ -95,8 +95,8 @@ async def test_refused_member_is_not_reported_as_unreachable(
         assert "c lost its state directory" in a.rows["raft-refused", "c"]
         assert a.severities["raft-refused", "c"] == "warning"
         assert a.steps["raft-refused", "c"] == (
-            "if its state is lost, run dnslbctl raft remove_server c; then "
-            "dnslbctl raft add_voter c c:1"
+            "if its state is lost, run dnslbctl raft remove-server c; then "
+            "dnslbctl raft add-voter c c:1"
         )
         assert ("raft-silent", "c") not in a.rows
         await made.shut(c)

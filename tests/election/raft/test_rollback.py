@@ -94,7 +94,7 @@ async def test_unconfirmed_rollback_is_not_reported_as_done(
         assert sentence == (
             "c did not catch up with the leader's log within 20 s. dnslb tried to undo the "
             "membership change for c, but a quorum has not confirmed that "
-            "yet. Check the membership with `dnslbctl raft get_configuration`."
+            "yet. Check the membership with `dnslbctl raft get-configuration`."
         )
         assert suffrages(a)["c"] == "nonvoter"
 

@@ -27,7 +27,7 @@ async def test_refusal_reason_is_reported_on_both_ends(
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
         [sentence] = net.drivers["a"].sentences()
-        assert "raft remove_server b; then dnslbctl raft add_voter b" in sentence
+        assert "raft remove-server b; then dnslbctl raft add-voter b" in sentence
         why = sentence.removeprefix("rejected a connection from b ")
         assert net.drivers["b"].sentences()[0] == f"the connection to a at a failed {why}"
         assert ("connected", "b") not in net.drivers["a"].told
@@ -48,7 +48,7 @@ async def test_dialling_side_also_validates_its_peer(
         net.drivers["b"].us = replace(identity("b"), configuration=other)
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
-        assert "remove_server a" in net.drivers["b"].sentences()[0]
+        assert "remove-server a" in net.drivers["b"].sentences()[0]
         assert b.peers == frozenset()
 
 

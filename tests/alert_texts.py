@@ -1,0 +1,61 @@
+"""Fails any test in which an alert's text has a Python repr or a misspelt command."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Any
+
+import pytest
+
+from dnslb.model.status import StatusAlert
+
+_AUTHORS = ("dnslb.decide", "dnslb.daemon", "dnslb.election", "dnslb.providers")
+_FLAWS = re.compile(
+    r"""
+    \ object\ at\ 0x | <class\ ' | <\w+\.\w+:\        # objects, classes and enum members
+    | \b[A-Z]\w+\((\w+=|['"])                         # Name(field=...) and Error('...')
+    | [(\[{]'[^']*'(,\ '|,\)|:\ '|[\]}])              # tuples, lists, sets and dicts of strings
+    | (?<![\w'])b'[^']*' | \[Errno\ -?\d              # bytes and str(OSError)
+    | dnslbctl\ raft\ [a-z]+_[a-z]+                   # the manual spells these with dashes
+    """,
+    re.VERBOSE,
+)
+
+
+@lru_cache(maxsize=4096)
+def flaw_in(text: str) -> str | None:
+    """Return the first part of ``text`` that is not meant for an operator, or None."""
+    found = _FLAWS.search(text)
+    return None if found is None else found[0]
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _flawed_alerts() -> Iterator[set[str]]:
+    """Collect the flawed texts of the alerts that dnslb's code creates in this process."""
+    flawed: set[str] = set()
+    create = StatusAlert.__new__
+
+    def checked(cls: type[StatusAlert], *values: Any, **named: Any) -> StatusAlert:
+        alert = create(cls, *values, **named)
+        if flaw_in(alert.sentence) or flaw_in(alert.next):
+            # Alerts that a test writes itself, or that come from a journal, are inputs.
+            caller = sys._getframe(1)
+            if caller.f_code.co_name == "new":
+                caller = sys._getframe(2)
+            if caller.f_globals["__name__"].startswith(_AUTHORS):
+                flawed.add(f"{alert.kind}: {alert.sentence}; next: {alert.next}")
+        return alert
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(StatusAlert, "__new__", checked)
+        yield flawed
+
+
+@pytest.fixture(autouse=True)
+def _readable_alerts(_flawed_alerts: set[str]) -> Iterator[None]:
+    _flawed_alerts.clear()
+    yield
+    assert not _flawed_alerts

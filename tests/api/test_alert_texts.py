@@ -1,0 +1,65 @@
+"""Alerts and advice are written for operators: no Python reprs, and the manual's commands."""
+
+from __future__ import annotations
+
+import re
+import socket
+
+import pytest
+import requests
+
+from dnslb.api import legacy_text
+from dnslb.decide.balancer import Balancer
+from dnslb.model.records import Failure, RRsetKey
+from dnslb.providers.octodns.class_loader import _text
+from tests.alert_texts import flaw_in
+from tests.decide.world import World, balancer, settings
+from tests.tidy import ROOT
+
+
+def test_reprs_are_recognized():
+    values = [("a", "b"), ("a",), ["a"], {"a"}, {"a": "b"}, b"a", object(), int]
+    values += [repr(RRsetKey("a", "A")), repr(KeyError("a")), OSError(2, "No such file")]
+    assert [value for value in values if not flaw_in(f"cannot write: {value}")] == []
+
+
+def test_alert_with_a_repr_is_caught_in_any_test(_flawed_alerts):  # noqa: PT019
+    world = World(settings(balancer("www.example.org", "192.0.2.1"))).start()
+    world.refuse_writes(Failure("refused", f"cannot write {['a', 'b']}"))
+    world.vote_all("up")
+    world.wait(30)
+    assert _flawed_alerts
+    _flawed_alerts.clear()
+
+
+def test_internal_error_keeps_its_python_details_out_of_the_alert(monkeypatch):
+    world = World(settings(balancer("www.example.org", "192.0.2.1"))).start()
+    monkeypatch.setattr(Balancer, "evaluate", lambda *_: {}["a", "b"])
+    world.vote_all("up")
+    (alert,) = (one for one in world.status.attention if one.kind == "frozen")
+    assert "a bug in dnslb (KeyError)" in alert.sentence
+    assert any("('a', 'b')" in text for kind, text in world.log if kind == "frozen")
+
+
+def test_connection_error_of_an_octodns_provider_is_reduced_to_its_cause():
+    with socket.socket() as closed, requests.Session() as session:
+        closed.bind(("127.0.0.1", 0))
+        session.trust_env = False
+        with pytest.raises(requests.ConnectionError) as caught:
+            session.get(f"http://127.0.0.1:{closed.getsockname()[1]}/", timeout=10)
+    assert flaw_in(str(caught.value))
+    assert _text(caught.value) == "ConnectionError: Connection refused"
+
+
+def test_advice_spells_raft_commands_with_dashes():
+    paths = [*ROOT.glob("dnslb*/**/*.py"), *ROOT.glob("docs/**/*.md"), ROOT / "README.md"]
+    advice = re.compile(r"(?:dnslbctl raft|\{RAFT\}) [a-z]+_[a-z]+")
+    found = [path.name for path in paths if advice.search(path.read_text())]
+    assert [name for name in found if name != "upgrading.md"] == []  # It runs older releases too.
+
+
+def test_refusal_keeps_the_spelling_that_older_members_recognize():
+    step = "dnslbctl raft remove-server a_b; then dnslbctl raft add-voter a_b a-1:1"
+    sent = legacy_text.refusal("why", step)
+    assert sent == "why: dnslbctl raft remove_server a_b; then dnslbctl raft add_voter a_b a-1:1."
+    assert legacy_text.parse_refusal(sent) == ("replaced", "why", step)

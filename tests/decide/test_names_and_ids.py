@@ -1,0 +1,108 @@
+"""An address has one name and one log line per transition, and a change has one id."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dnslb.decide.events_and_actions import (
+    Action,
+    Log,
+    PublicationChecked,
+    ReportArrived,
+    StateLoaded,
+)
+from dnslb.decide.peer_changes import changes_between
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.records import ConfirmedRRset, Failure, RRsetKey, VerificationReport
+from tests.decide.world import World, balancer, settings
+
+WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
+TCP, HTTP = f"tcp://{A}:25", f"http://{A}:80"
+
+
+class Recording(World):
+    """A world that also keeps the fields of each event."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.fields: dict[str, dict[str, object]] = {}
+
+    def _carry_out(self, intent: Action):
+        if isinstance(intent, Log):
+            self.fields[intent.entry.kind] = dict(intent.entry.fields)
+        return super()._carry_out(intent)
+
+
+def healthy() -> Recording:
+    world = Recording(settings(balancer(WWW, TCP, HTTP, B), unverified=None))
+    world.start().vote_all("up")
+    world.wait(5)
+    world.log.clear()
+    return world
+
+
+def transitions(world: World) -> list[str]:
+    return [text.partition(" (2 of")[0] for kind, text in world.log if kind == "verdict"]
+
+
+def test_address_with_two_checks_logs_each_transition_once():
+    world = healthy()
+    world.vote_all({A: "down"})
+    world.vote_all({A: "up"})
+    assert transitions(world) == [f"{A}: down", f"{A}: up"]
+    assert world.fields["verdict"] == {"lb": WWW}
+
+
+def test_transition_names_the_check_that_failed_alone():
+    world = healthy()
+    monitors = world.status.monitors
+    for failing in ({HTTP}, {HTTP, TCP}, {TCP}, set()):
+        votes = bytes(DOWN if one.url in failing else UP for one in monitors.monitors)
+        for agent in world.settings.agents:
+            world.feed(
+                ReportArrived(Report(agent, monitors, votes, world.now.mono, world.now.wall))
+            )
+    assert transitions(world) == [f"{A} ({HTTP}): down", f"{A}: up"]
+
+
+def test_replies_add_the_check_only_if_the_address_has_several():
+    world = healthy()
+    assert world.command("drain", f"tcp://{B}:80").sentence == f"{B} in {WWW} is drained"
+    assert world.command("clear", B).sentence == f"override cleared for {B} in {WWW}"
+    assert world.command("force-up", TCP).sentence == f"{A} ({TCP}) in {WWW} is forced up"
+
+
+def test_change_has_one_id_in_the_list_and_in_the_log_of_every_member():
+    leader = healthy()
+    follower = Recording(leader.settings, state=leader.state)
+    follower.start(lease=False).vote_all("up")
+    leader.refuse_writes(Failure("temporary", "busy"))
+    leader.vote_all({B: "down"})
+    leader.refuse_writes(None)
+    leader.wait(30)
+    seen = tuple(ConfirmedRRset(one, 1.0) for one in leader.expected["example.org"].values())
+    leader.feed(PublicationChecked(VerificationReport("example.org", seen)))
+    follower.feed(StateLoaded(leader.state, 0.0))
+    logged = [leader.fields[kind]["id"] for kind in ("write-failed", "applied", "published")]
+    assert {*logged, follower.fields["elsewhere"]["id"]} == {leader.status.changes[0].id}
+
+
+def test_follower_derives_the_same_id_if_the_provider_raised_the_ttl():
+    world, key = healthy(), RRsetKey(WWW, "A")
+    before = world.state.checkpoint
+    world.vote_all({B: "down"})
+    world.wait(5)
+    raised = replace(world.state.checkpoint.owned[key], ttl=3600, asked_ttl=60)
+    (change,) = changes_between(before, replace(before, owned={key: raised}), 0.0, "")
+    assert (change.id, change.ttl) == (world.status.changes[0].id, 3600)
+
+
+def test_approved_change_is_logged_with_the_id_under_which_it_was_held():
+    world = Recording(settings(balancer(WWW, A)))
+    world.publish(WWW, B)
+    world.start().vote_all("up")
+    world.wait(5)
+    (held,) = world.held()
+    world.command("approve", held)
+    world.wait(5)
+    assert world.fields["applied"]["held"] == held

@@ -1,0 +1,39 @@
+"""Text names an endpoint by its address, and adds the check only to tell two apart."""
+
+from __future__ import annotations
+
+from dnslbctl.output import Terminal
+from dnslbctl.pages.availability import availability_page
+from dnslbctl.pages.endpoints import namer
+from dnslbctl.pages.events import event_line
+
+A, B = "192.0.2.1", "192.0.2.2"
+PLAIN = Terminal(width=None, colour=False, unicode=False)
+
+
+def test_check_is_added_only_for_an_address_that_a_name_lists_twice():
+    rows = [
+        {"lb": "www", "address": A, "endpoint": f"http://{A}:80/", "asks": "http://www/"},
+        {"lb": "db", "address": A, "endpoint": f"tcp://{A}:3306", "service": "mysql"},
+        {"lb": "db", "address": A, "endpoint": f"tcp://{A}:22"},
+        {"lb": "db", "address": B, "endpoint": "tcp://10.0.0.2:22", "site": "fra"},
+    ]
+    names = [A, f"{A} (mysql://{A}:3306)", f"{A} (tcp://{A}:22)", f"{B} (site fra)"]
+    assert [*map(namer(rows), rows)] == names
+
+
+def test_availability_omits_the_checks_that_auto_detection_discarded():
+    rest = dict.fromkeys(("outages", "longest_outage_seconds", "down_seconds"), 0)
+    rest |= {"lb": "www", "unknown_seconds": 5, "withdrawal_seconds": None}
+    rows = [
+        {**rest, "address": A, "endpoint": f"https://{A}:443/", "available": None},
+        {**rest, "address": A, "endpoint": f"http://{A}:80/", "available": 1},
+        {**rest, "address": B, "endpoint": f"https://{B}:443/", "available": None},
+    ]
+    lines = availability_page(rows, PLAIN)[1:]
+    assert [line.split()[:2] for line in lines] == [[A, "100"], [B, "unknown"]]
+
+
+def test_event_shows_the_id_of_its_change_once():
+    for message in ("www A: verified", "change 5f1c9a02 is held"):
+        assert event_line({"message": message, "id": "5f1c9a02"}, "", PLAIN).count("5f1c9a02") == 1
