@@ -150,7 +150,8 @@ class Kind(StrEnum):
         "Set a shorter `ttl`.")
     RELEASED = Entry("released", "removed from the configuration", WARNING, "name",
         "A name is no longer configured; its records stay in DNS without failover.",
-        "Run `dnslbctl release NAME`, with `--delete` to remove the records.", command="release")
+        "Restore the name, or run `dnslbctl release NAME`, with `--delete` to remove the records.",
+        stops_failover=True, command="release")
     ENDPOINTS_FROM = Entry("endpoints-from", "discovery problem", WARNING + INFO, "other",
         "A [discovery source](../guides/discovery.md) is unusable, so its previous endpoints "
         "remain, or dnslb ignores a part of it.",

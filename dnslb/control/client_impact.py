@@ -58,7 +58,7 @@ def _possible_effects(status: Status) -> Iterator[str]:
     """Yield the reasons why dnslb cannot rule out an impact, the most serious first."""
     views = status.loadbalancers.values()
     if silent := [zone.name for zone in status.zones.values() if zone.silent]:
-        yield f"no name server of {join_limited(silent, _SHOWN_MAX)} responds to dnslb"
+        yield f"no name server of {join_limited(silent, _SHOWN_MAX)} gives dnslb a usable response"
     if _subjects(status, Kind.SERVER_SILENT):
         yield "the DNS server does not respond to dnslb, and may not be answering clients either"
     if unknown := [view for view in views if view.state == "unknown" and not view.unserved]:
@@ -99,9 +99,11 @@ def _minority_view(status: Status, unknown: Sequence[LoadBalancerView]) -> str:
     fresh = [agent for agent in status.agents if agent.fresh]
     if not fresh or 2 * len(fresh) > len(status.agents):
         return ""
-    who = f"; without a majority, {_names([agent.name for agent in fresh], 'sees', 'see')}"
+    who = (
+        f" without a majority of agents; {_names([one.name for one in fresh], 'reports', 'report')}"
+    )
     if not any(DOWN in agent.votes for agent in fresh):
-        return f"{who} no failed check"
+        return f"{who} that no check is failing"
     failed = (
         f"{one.endpoint.address.removesuffix('.')} "
         f"({'in' if one.published else 'not in'} DNS for {view.name})"

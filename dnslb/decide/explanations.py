@@ -25,7 +25,7 @@ from dnslb.model.records import ServerLag, serial_distance
 
 _REASON_LENGTH_MAX = 100
 _OVERRIDES_SHOWN = 3
-_RCODE_KEY_REFUSED = "KEY REFUSED"
+RCODE_KEY_REFUSED = "KEY REFUSED"
 """The `ServerLag.rcode` of a server that rejects our TSIG key."""
 _RCODE_TRUNCATED = "TRUNCATED"
 """The `ServerLag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
@@ -301,7 +301,7 @@ def describe_lease_end(lease: Lease, settings: Settings) -> str:
 def describe_lag(zone: str, lag: ServerLag) -> str:
     """Describe a lagging name server of ``zone``: its response, and since when it lags."""
     server, since = f"name server {lag.server}", format_time(lag.since_wall)
-    if lag.rcode not in ("", _RCODE_TRUNCATED, _RCODE_KEY_REFUSED):
+    if lag.rcode not in ("", _RCODE_TRUNCATED, RCODE_KEY_REFUSED):
         what = lag.names[0] if lag.count == 1 else f"{lag.count} records in {zone}"
         return f"{server} {lag.sentence}, so it has not answered queries for {what} since {since}"
     if lag.silent:
@@ -328,7 +328,7 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
     """Return the next step for a lagging name server; ``provider`` is the provider's kind."""
     if lag.rcode == _RCODE_TRUNCATED:
         return "allow DNS over TCP (port 53) through the firewall; large responses need it"
-    if lag.rcode == _RCODE_KEY_REFUSED:
+    if lag.rcode == RCODE_KEY_REFUSED:
         return (
             "make sure that server has the TSIG key from bind-key-file, and that its clock "
             "matches this host's"

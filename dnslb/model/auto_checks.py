@@ -535,5 +535,5 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     wall = "make sure that no firewall blocks the agents; " if "timeout" in kinds else ""
     return (
         f"{wall}if this is not a website, replace the bare address with an endpoint URL such "
-        f"as smtp://{host}, ssh://{host} or tcp://{host}:PORT"
+        f"as smtp://{host}, tcp://{host}:PORT or ping://{host}"
     )

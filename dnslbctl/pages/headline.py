@@ -147,7 +147,9 @@ def _dns_state(status: messages.Status) -> Headline:
     """Return the headline for when all names are healthy, which depends on what DNS returns."""
     word, tone = "UNVERIFIED", ""
     if names_may_not_resolve(status):
-        return Headline(word, "warn", "All endpoints are up, but the name servers do not respond.")
+        return Headline(
+            word, "warn", "All endpoints are up, but no name server gives a usable response."
+        )
     match status.get("dns", "answered"):  # Older daemons omit the `dns` field.
         case "answered" | "unwritten" if status["gate"] and status["role"] == "leader":
             word, tone, dns = "STARTING", "warn", "failover begins once enough agents have reported"

@@ -341,7 +341,7 @@ def _loadbalancer_counts(
     text = parts[0] if len(parts) == 1 else f"{lbs['total']:,} ({', '.join(parts)})"
     if lbs["healthy"] and names_may_not_resolve(status):
         parts[0] = f"{lbs['healthy']:,} with healthy endpoints"
-        text = f"{', '.join(parts)}, but the name servers do not respond"
+        text = f"{', '.join(parts)}, but no name server gives a usable response"
     names = sorted({change["name"] for change in held})
     if len(names) == 1:
         text += f"; {names[0]} has {describe_held(status, held)}"
@@ -435,7 +435,7 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     if zone["blocked"] and (waits or zone["error"]):
         text += f"; writes blocked ({zone['blocked']})"
     for lag in zone["lagging"]:
-        how = "not responding" if lag["silent"] else "lagging"
+        how = "without a usable response" if lag["silent"] else "lagging"
         text += f"; {lag['server']} {how} for {since(lag['since'], at)}"
     strangers = zone.get("not_serving")
     # Older daemons do not send the `not_serving` field, so extract it from the message in their

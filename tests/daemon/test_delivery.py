@@ -343,7 +343,7 @@ async def test_a_command_gets_the_message_and_no_secrets(
     assert await deliver(config, RESOLVED, 1762.0) is None
     message = json.loads((tmp_path / "message").read_text())
     assert message["text"] == (
-        "resolved: outage (www) and 2 other alerts; the incident began at 1970-01-01T00:16:40Z"
+        "resolved: outage (www) and 2 other alerts; first raised at 1970-01-01T00:16:40Z"
     )
     variables = (tmp_path / "env").read_text()
     assert "DNSLB_STATE=resolved\n" in variables

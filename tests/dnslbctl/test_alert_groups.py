@@ -13,7 +13,8 @@ from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.incidents import IncidentLog, problems_in
 from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import PublicationChecked
-from dnslb.model.records import Failure, VerificationReport
+from dnslb.decide.explanations import RCODE_KEY_REFUSED
+from dnslb.model.records import Failure, ServerLag, VerificationReport
 from dnslbctl.output import Terminal
 from dnslbctl.pages.alerts import alerts_page, root_cause_alerts
 from tests.decide.world import World, balancer, check_commands, settings
@@ -114,11 +115,22 @@ def test_incident_resolves_under_its_title_after_a_restart():
     assert title in resolved["text"]
 
 
+def test_rejected_key_is_one_alert_although_verification_fails_too():
+    world = healthy(unverified=None)
+    world.refuse_writes(Failure("refused", "the server rejected the TSIG key"))
+    world.vote_all({A: "down"})
+    world.wait(20)
+    lag = ServerLag("ns1", True, "rejects the key", (), 1, 0.0, True, rcode=RCODE_KEY_REFUSED)
+    world.feed(PublicationChecked(VerificationReport("example.org", lagging=(lag,))))
+    assert "not-published" in world.kinds()
+    assert [row["kind"] for row in shown(world) if row["severity"] != "info"] == ["zone-error"]
+
+
 def test_impact_follows_what_clients_get():
     world = healthy(unverified=None)
     assert impact(world)["level"] == "none"
     world.feed(PublicationChecked(VerificationReport("example.org", silent=True)))
-    assert "no name server of example.org responds" in impact(world)["sentence"]
+    assert "no name server of example.org gives" in impact(world)["sentence"]
     world.feed(PublicationChecked(VerificationReport("example.org")))
     world.refuse_writes(Failure("temporary", "busy"))
     world.vote_all({A: "down"})
@@ -134,9 +146,9 @@ def test_without_a_majority_the_impact_says_what_the_remaining_agent_sees():
     world = healthy()
     for agent in ("a2", "a3"):
         world.vote(agent, {}, cut_off=True)
-    assert impact(world)["sentence"].endswith("a1 sees no failed check")
+    assert impact(world)["sentence"].endswith("a1 reports that no check is failing")
     world.vote("a1", {A: "down"})
-    assert impact(world)["sentence"].endswith(f"a1 sees failed checks of {A} (in DNS for {WWW})")
+    assert impact(world)["sentence"].endswith(f"a1 reports failed checks of {A} (in DNS for {WWW})")
 
 
 def test_flapping_address_is_reported():

@@ -214,7 +214,7 @@ def _to_text(message: Notification) -> str:
         label, others = message.headline
         label += f" and {plural(others, 'other alert')}" if others else ""
         began = format_time(message.incident.since_wall)
-        return f"resolved: {label}; the incident began at {began}"
+        return f"resolved: {label}; first raised at {began}"
     labels = {(row.kind, row.subject): label_of(row) for row in message.rows}
     shown = grouped(linked_alert_message(row, ()) for row in message.rows)
     lines: list[str] = []

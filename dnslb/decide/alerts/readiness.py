@@ -65,6 +65,8 @@ def _alerts(
         # blocked for different reasons, so the second alert gets a suffix.
         subject = f"{names[0]} AAAA" if names[0] in rows else names[0]
         step, facts = blocker.fix or _RECHECK_ADVICE, AlertFacts(provider_error=blocker.cause)
+        if len(names) > 1:
+            facts = facts._replace(shown_subject=join_limited(names, 2))
         rows[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step, facts)
     if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
         text = f"more names in zone {zone} cannot fail over: {join_limited(rest, 3)}"

@@ -30,37 +30,43 @@ def link_to_root_causes(
 
     ``zones`` is used to look up the provider for an alert about a zone.
     """
-    return _link_blocked_failovers(_link_symptoms(list(rows), zones))
+    return _link_named_causes(_link_symptoms(list(rows), zones))
 
 
-def _link_blocked_failovers(rows: list[StatusAlert]) -> list[StatusAlert]:
-    """Link each blocked failover with the alerts about its obstacle, so that one remains.
+def _link_named_causes(rows: list[StatusAlert]) -> list[StatusAlert]:
+    """Link each alert that names its possible causes with them, so that one root remains.
 
-    A critical alert about the obstacle is the cause. A warning becomes part of the blocked
-    failover, whose text quotes it.
+    A critical one among them is the cause. A warning instead becomes part of a critical alert that
+    names it, as when a blocked failover quotes its obstacle.
     """
-    blocked = [
-        i for i, row in enumerate(rows) if row.kind == Kind.FAILOVER_BLOCKED and not row.part_of
+    effects = [
+        i for i, row in enumerate(rows) if not row.part_of and row.facts and row.facts.causes
     ]
-    if not blocked:
-        return rows
-    roots = root_causes_by_subject(rows)
+    roots, positions = (root_causes_by_subject(rows), _positions(rows)) if effects else ({}, {})
+    for i in effects:
+        related = [positions[key] for key in (rows[i].facts or NO_FACTS).causes if key in positions]
+        tops = (roots.get(rows[j].part_of or "", rows[j]) for j in related)
+        if (cause := next(filter(_is_critical_obstacle, tops), None)) is not None:
+            rows[i] = rows[i]._replace(part_of=cause.subject)
+        for j in related if rows[i].severity == "critical" else ():
+            if rows[j].severity == "warning" and rows[j].part_of is None:
+                rows[j] = rows[j]._replace(part_of=rows[i].part_of or rows[i].subject)
+    return rows
+
+
+def _is_critical_obstacle(row: StatusAlert) -> bool:
+    return row.severity == "critical" and row.kind != Kind.FAILOVER_BLOCKED and not row.part_of
+
+
+def _positions(rows: Iterable[StatusAlert]) -> dict[tuple[str, str], int]:
+    """Index the alerts by every key that `AlertFacts.causes` may use for them."""
     positions: dict[tuple[str, str], int] = {}
     for i, row in enumerate(rows):
         positions[row.kind, row.subject] = i
         positions.setdefault((row.kind, ""), i)
         # With several providers, a provider's own alerts end with its name in parentheses.
         positions.setdefault((row.kind, row.subject.partition(" (")[0]), i)
-    for i in blocked:
-        related = [positions[key] for key in (rows[i].facts or NO_FACTS).causes if key in positions]
-        tops = (roots.get(rows[j].part_of or "", rows[j]) for j in related)
-        cause = next((one for one in tops if one.severity == "critical"), None)
-        if cause is not None and cause.kind != Kind.FAILOVER_BLOCKED and cause.part_of is None:
-            rows[i] = rows[i]._replace(part_of=cause.subject)
-        for j in related:
-            if rows[j].severity == "warning" and rows[j].part_of is None:
-                rows[j] = rows[j]._replace(part_of=rows[i].part_of or rows[i].subject)
-    return rows
+    return positions
 
 
 def _link_symptoms(rows: list[StatusAlert], zones: Mapping[str, ZoneView]) -> list[StatusAlert]:

@@ -31,6 +31,7 @@ from dnslb.model.site_names import to_subject
 from dnslb.model.status import (
     DRIFT_RESTORED,
     MORE,
+    NO_FACTS,
     NO_PROVIDER,
     AgentView,
     AlertFacts,
@@ -511,6 +512,10 @@ def propagation_alerts(
             f"{zone.name} at {lag.server}",
             explanations.describe_lag(zone.name, lag),
             explanations.lag_next_step(lag, provider),
+            # The zone's own error reports a rejected key too.
+            AlertFacts(causes=((Kind.ZONE_ERROR, zone.name),))
+            if lag.rcode == explanations.RCODE_KEY_REFUSED
+            else NO_FACTS,
         )
         for lag in zone.lagging
         if lag.overdue and not (outdated_only and (lag.silent or not lag.is_fault))
@@ -582,7 +587,8 @@ def released_name_alerts(
             "DNS without failover"
         )
         step = (
-            f"run dnslbctl release {name} to give up ownership and keep the records; if no other "
+            "if that is a mistake, restore the name and run dnslbctl reload; otherwise run "
+            f"dnslbctl release {name} to give up ownership and keep the records; if no other "
             "dnslb manages them, you can add --delete to remove them"
         )
         if zones.published(name) == ():
