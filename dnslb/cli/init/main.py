@@ -85,7 +85,9 @@ def run(argv: Sequence[str]) -> int:
             raise DnslbError(f"{name} is given twice, with different ports or paths")
     path = given[OUTPUT]
     if path is not None and os.path.lexists(path) and not has_only_comments(path):
-        raise DnslbError(f"{path} already exists; refusing to overwrite it")
+        raise DnslbError(
+            f"{path} already exists; refusing to overwrite it. Move it away, or use another -o"
+        )
     if path is not None and not path.absolute().parent.is_dir():
         raise DnslbError(f"{path} cannot be written: there is no such directory")
     sites, entered = _look_up(wanted, given.flags)
