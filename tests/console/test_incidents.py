@@ -123,7 +123,7 @@ def add(tmux: Tmux, address: str) -> str:
     tmux.write("m4")
     tmux.keys("Tab")
     tmux.write(address)
-    tmux.until_shown(f"add_voter m4 {address}")
+    tmux.until_shown(f"add-voter m4 {address}")
     tmux.keys("Tab", "Tab", "Tab", "Enter")
     screen = tmux.until(lambda screen: "m4 is now a voter" in screen or " ✗ " in screen)
     return "" if "m4 is now a voter" in screen else " ".join(re.split(r"[\s│┃]+", screen))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from textual.widgets import Button
 
+from dnslb.api.alert_groups import grouped
+from dnslbctl.console.forms.approvals import republish_form
 from tests.console.driving import Hands, drive
 from tests.dnslbctl.daemon import Daemon
 
@@ -22,6 +24,14 @@ def test_only_the_focused_button_is_highlighted(daemon: Daemon) -> None:
             assert not any(one.rich_style.reverse for one in (cancel, submit))
 
     drive(daemon.path, hand)
+
+
+def test_review_of_grouped_failback_alerts_covers_all_their_names() -> None:
+    names = [f"n{number}.example.org" for number in range(4)]
+    alike = {"kind": "held-return", "severity": "warning", "since": "", "sentence": "", "next": ""}
+    (row,) = grouped({**alike, "subject": name, "about": {"held": [name]}} for name in names)
+    commands = republish_form(row).preview_commands({"act": "approve"})
+    assert commands == [{"kind": "approve", "subjects": [name]} for name in names]
 
 
 def test_text_that_a_small_terminal_cuts_is_marked(daemon: Daemon) -> None:

@@ -111,7 +111,7 @@ def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
             await fill(hands)
             if INDEX in arguments:
                 await until_index(hands)
-            await hands.until_shown(f"dnslbctl raft {name}")
+            await hands.until_shown(f"dnslbctl raft {name.replace('_', '-')}")
             await order(hands)
             await hands.until_shown(told, "Close")
             cluster.members = RAFT
@@ -260,7 +260,7 @@ def test_member_alert_navigates_to_that_member(daemon: Daemon) -> None:
 def test_remove_form_explains_how_to_add_member_back(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await remove(hands)
-        await hands.until_shown("stop the member afterwards; add_voter can re-add it with its data")
+        await hands.until_shown("stop the member afterwards; add-voter can re-add it with its data")
         assert not hands.form.query_one("#do", Button).disabled
 
     drive(daemon.path, hand)

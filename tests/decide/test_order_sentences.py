@@ -144,7 +144,7 @@ def test_failed_check_is_logged_with_the_default_path(path: str, reason: Reason,
     for agent in world.settings.agents:
         world.vote(agent, "down", reasons={0: reason})
     logged = [line for kind, line in world.log if kind == "verdict"]
-    assert logged[-1].startswith(f"{url}: ")
+    assert logged[-1].startswith(f"{A}: ")
     assert logged[-1].endswith(f"down (2 of 3 agents agree): {text}")
 
 

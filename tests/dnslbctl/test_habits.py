@@ -85,7 +85,7 @@ def test_raft_commands_accept_dashes(command: str, capsys: pytest.CaptureFixture
         arguments,
     )
     assert main(["raft", dashed, "--help"]) == 0
-    assert capsys.readouterr().out.startswith(f"usage: dnslbctl raft {command}")
+    assert capsys.readouterr().out.startswith(f"usage: dnslbctl raft {dashed}")
 
 
 @pytest.mark.parametrize(

@@ -35,7 +35,10 @@ class ApprovalForm(PreviewedForm):
     """The form that approves or drops one or more held changes."""
 
     ids: tuple[str, ...] = ()
-    """The ids of the held changes, starting with the one that the form was opened for."""
+    """The ids of the held changes, starting with the one that the form was opened for.
+
+    For a failback, these are the sites or load balancers whose addresses await approval.
+    """
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         asked = self.ids[:1] if values.get("which") == "one" else self.ids
@@ -79,25 +82,15 @@ def approval_form(change: messages.Change, picture: ViewModel) -> ApprovalForm:
     )
 
 
-@dataclass(frozen=True)
-class RepublishForm(PreviewedForm):
-    """The form that approves or drops the return of recovered addresses to DNS."""
-
-    subject: str = ""
-    """The site or load balancer whose addresses are awaiting approval."""
-
-    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
-        return ({"kind": values["act"], "subjects": [self.subject]},)
-
-
-def republish_form(row: messages.Attention) -> RepublishForm:
+def republish_form(row: messages.Attention) -> ApprovalForm:
+    """Build the form for the recovered addresses of an alert's sites or load balancers."""
     acts = (("approve", "approve: publish them again"), ("drop", "drop: keep DNS as is"))
-    return RepublishForm(
+    return ApprovalForm(
         "Review recovered addresses",
         ([(sanitize(row["sentence"]), "")],),
         (Field("act", "action", "approve", choices=acts),),
         "Submit",
-        subject=row["subject"],
+        ids=tuple(row["about"].get("held") or [row["subject"]]),
     )
 
 

@@ -297,7 +297,7 @@ async def test_unknown_command_or_wrong_argument_count_is_refused(
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):
         assert "unknown raft command 'elect'" in await refused(a, "elect")
-        assert "add-voter takes 3 arguments, not 1" in await refused(a, "add_voter", "b")
+        assert "add_voter takes 3 arguments, not 1" in await refused(a, "add_voter", "b")
         assert len(ARGUMENTS) == 20
         assert ARGUMENTS.keys() > LEADER_COMMANDS > MUTATING_COMMANDS
 

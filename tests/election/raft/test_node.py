@@ -195,7 +195,7 @@ async def test_member_that_lost_its_directory_is_refused_until_it_is_readded(
         await made.start("c")
         await trio.sleep(2)
         assert any(
-            "remove_server c; then dnslbctl raft add_voter c" in one for one in leader.refusals
+            "remove-server c; then dnslbctl raft add-voter c" in one for one in leader.refusals
         )
         assert made.places["c"].role() == "waiting"
         assert leader.node is not None

@@ -305,7 +305,7 @@ def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
         read(tmp_path)
     assert DAMAGES[statement] in str(refused.value)
     if "no such table" not in DAMAGES[statement]:
-        assert "remove_server" in str(refused.value)
+        assert "remove-server" in str(refused.value)
 
 
 @pytest.mark.parametrize(
