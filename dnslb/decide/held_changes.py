@@ -122,7 +122,7 @@ def held_for_wildcard(
         f"({explanations.join_limited(wanted)}) would override the wildcard, and {others} would "
         "stop resolving"
     )
-    if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
+    if lost := wildcard.lost_rtypes(d.key.rtype for d in different):
         sentence += f". The name would lose its {', '.join(lost)} records"
     shown = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in wanted)]
     id_ = held_change_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)

@@ -46,6 +46,7 @@ from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import Cause, Change, RRset, RRsetKey
 from dnslb.model.status import StatusAlert
@@ -365,7 +366,8 @@ class Planner:
         """Hold the creation of a name that a wildcard currently answers for, unless it is approved.
 
         ``different`` has the RRset differences at one name, and the result has those that may be
-        written. No approval is needed to restore records that dnslb has had at that name before.
+        written. No approval is needed to restore records that dnslb has had at that name before,
+        or where `adopt-existing` applies.
         """
         if not different or (wildcard := zone.wildcards.get(different[0].key.name)) is None:
             return different
@@ -373,6 +375,9 @@ class Planner:
         question = questions.held_for_wildcard(zone.name, different, wildcard)
         if is_approved(inputs.operator, question.id, inputs.now):
             out.approvals[question.id] = (different[0].key, frozenset())
+            return different
+        created = [d.key.rtype for d in different if d.wanted]
+        if inputs.settings.adopt_existing and wildcard.is_adoptable(plain_name(lb.name), created):
             return different
         if any(RRsetKey(lb.name, rtype) in decisions.owned for rtype in lb.rtypes):
             return different

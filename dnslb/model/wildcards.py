@@ -28,6 +28,17 @@ class Wildcard:
         """
         return list(ancestors(name, self.owner.removeprefix("*.")))[-1]
 
+    def lost_rtypes(self, created: Iterable[str]) -> list[str]:
+        """Return the types that a name loses if it gets records of only the ``created`` types."""
+        return sorted(set(self.rtypes).difference(created))
+
+    def is_adoptable(self, name: str, created: Iterable[str]) -> bool:
+        """Return whether `adopt-existing` covers giving ``name`` records of the ``created`` types.
+
+        It does unless the name would lose a type, or names beside it would stop resolving.
+        """
+        return self.branch(name) == name and not self.lost_rtypes(created)
+
 
 def wildcards_above(name: str, zone: str) -> list[str]:
     """Return the wildcard names that could answer for ``name``, the closest first."""

@@ -36,13 +36,14 @@ class Driven:
         limits: CallLimits | None = None,
         state: StoredState | None = None,
         download_interval_s: float = 25.0,
+        adopt_existing: bool = True,
     ) -> None:
         self._provider = provider
         configured = settings(
             *balancers,
             # The bench has taken the marker already.
             capabilities=Capabilities(call_limits=limits or provider.capabilities.call_limits),
-            adopt_existing=True,
+            adopt_existing=adopt_existing,
             download_interval_s=download_interval_s,
         )
         self.world = World(configured, state=state or StoredState(), slow=True)

@@ -1,8 +1,10 @@
-"""The first record at a name that a wildcard answers for waits for approval."""
+"""The first record at a name that a wildcard answers for needs approval or adopt-existing."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+
+import pytest
 
 from dnslb.decide.events_and_actions import ZonesPossiblyChanged
 from dnslb.model.loadbalancer import LoadBalancer
@@ -15,18 +17,44 @@ A, V6 = "192.0.2.1", "2001:db8::1"
 
 
 class WithWildcard(World):
+    rtypes: tuple[str, ...] = ("A", "AAAA", "MX")
+
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
         found = super()._read(zone, names)
         assert isinstance(found, ZoneReading)
-        records = [*self.records, *((f"*.{ZONE}", rtype) for rtype in ("A", "AAAA", "MX"))]
+        records = [*self.records, *((f"*.{ZONE}", rtype) for rtype in self.rtypes)]
         return replace(found, wildcards=find_wildcards(zone, names, records))
 
 
-def started(*balancers: LoadBalancer) -> World:
-    world = WithWildcard(settings(*balancers, adopt_existing=True)).start()
+def started(
+    *balancers: LoadBalancer, rtypes: tuple[str, ...] = WithWildcard.rtypes, adopt: bool = True
+) -> World:
+    world = WithWildcard(settings(*balancers, adopt_existing=adopt))
+    world.rtypes = rtypes
+    world.start()
     world.vote_all("up")
     world.wait(5)
     return world
+
+
+@pytest.mark.parametrize("rtypes", [("A",), ("A", "AAAA")])
+def test_adopt_existing_creates_a_name_that_keeps_its_record_types(rtypes: tuple[str, ...]) -> None:
+    world = started(balancer(SHOP, A, V6), rtypes=rtypes)
+    assert (world.dns(SHOP), world.dns(SHOP, "AAAA"), world.held()) == ((A,), (V6,), [])
+
+
+@pytest.mark.parametrize(
+    ("name", "rtypes", "adopt"),
+    [
+        pytest.param(SHOP, ("A",), False, id="without adopt-existing"),
+        pytest.param(SHOP, ("A", "AAAA"), True, id="loses AAAA"),
+        pytest.param(SHOP, ("CNAME",), True, id="loses CNAME"),
+        pytest.param(f"a.{SHOP}", ("A",), True, id="names beside it stop resolving"),
+    ],
+)
+def test_creation_is_held(name: str, rtypes: tuple[str, ...], adopt: bool) -> None:
+    world = started(balancer(name, A), rtypes=rtypes, adopt=adopt)
+    assert ([row.kind for row in world.status.attention], world.records) == (["held-wildcard"], {})
 
 
 def test_one_approval_publishes_both_address_families() -> None:

@@ -165,6 +165,17 @@ async def test_check_provider_warns_of_a_name_that_a_wildcard_answers_for(
     assert f"answered by the wildcard *.{ZONE}. " in finding.sentence
 
 
+@pytest.mark.parametrize(("more", "is_held"), [("", False), ("* MX 10 ns1\n", True)])
+async def test_check_provider_predicts_whether_adopt_existing_covers_a_wildcard(
+    named: StartNamed, tmp_path: Path, more: str, is_held: bool
+) -> None:
+    server = named(NamedZone(ZONE, f"* A 192.0.2.9\n{more}", ""))
+    findings = await check_provider(file_config(server, tmp_path, "-adopt-existing"), Clock())
+    (finding,) = [finding for finding in findings if finding.subject == WWW]
+    assert finding.level == ("warning" if is_held else "info")
+    assert ("needs approval" in finding.sentence) == is_held
+
+
 @pytest.mark.parametrize(
     ("flags", "error"),
     [

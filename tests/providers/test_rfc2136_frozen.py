@@ -18,7 +18,7 @@ async def test_freeze_and_thaw_do_not_bypass_the_wildcard_approval(
     server = named(NamedZone(ZONE, f"{wildcard}\n"))
     server.rndc("freeze", ZONE)
     async with provider_on(server, ownership=False) as provider:
-        driven = await Driven(provider, balancer(WWW, A, ttl=60)).start()
+        driven = await Driven(provider, balancer(WWW, A, ttl=60), adopt_existing=False).start()
         held = driven.world.held()
         server.rndc("thaw", ZONE)
         await driven.feed(ZonesPossiblyChanged((ZONE,)))

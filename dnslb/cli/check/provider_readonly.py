@@ -154,7 +154,7 @@ class ReadOnlyProviderCheck:
                 self._report_finding(ProviderFinding("error", name, f"cannot fail over: {blocker}"))
         names = [name for name in names if name not in blocked]
         for name in names:
-            self._report_finding(_existing_records_finding(reading, name, self._is_cname(name)))
+            self._report_existing_records(reading, name)
             self._report_underscore(reading, name)
             self._report_long_ttl(reading, name)
             if self._config.has_proxy and (
@@ -197,6 +197,18 @@ class ReadOnlyProviderCheck:
 
     def _is_cname(self, name: str) -> bool:
         return RRsetKey(name, CNAME) in self._rrsets.get(name, ())
+
+    def _report_existing_records(self, reading: ZoneReading, name: str) -> None:
+        wildcard = reading.wildcards.get(name)
+        created = [key.rtype for key in self._rrsets.get(name, ())]
+        if wildcard and self._config.adopt_existing and wildcard.is_adoptable(name, created):
+            sentence = (
+                f"currently answered by the wildcard {wildcard.owner}. With adopt-existing, dnslb "
+                "creates its own record, and names below it stop resolving"
+            )
+            self._report_finding(ProviderFinding("info", name, sentence))
+        else:
+            self._report_finding(_existing_records_finding(reading, name, self._is_cname(name)))
 
     def _report_underscore(self, reading: ZoneReading, name: str) -> None:
         """Warn about a name to which the zone file provider may refuse to add addresses."""
