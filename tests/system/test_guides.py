@@ -1,4 +1,4 @@
-"""The examples in the tutorial and the BIND guide, run as written but for paths and ports."""
+"""The examples in the README, the tutorial and the BIND guide, run as written but for paths and ports."""
 
 from __future__ import annotations
 
@@ -323,6 +323,33 @@ def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path)
         assert ground.foreign() == foreign
     finally:
         stage.close()
+
+
+def test_readme_configuration_fails_over_with_a_real_named(
+    named: StartNamed, network: MakeNetwork, tmp_path: Path
+) -> None:
+    """The example's addresses exist in a private network, so only BIND's port and key differ."""
+    host = Place(pid=network("host").places["host"].pid)
+    ground = BindGround(tmp_path, named, place=host)
+    (toml,) = blocks("README.md", "toml")
+    given = tomllib.loads(toml)
+    toml = toml.replace(f'"{given["bind-server"]}"', f'"127.0.0.1:{ground.named.port}"')
+    toml = toml.replace(given["bind-key-file"], str(ground.key_file))
+    ((name, (first, second)),) = given["lb"].items()
+    command = "dnslb run --config dnslb.toml"
+    assert f"`{command}`" in (ROOT / "README.md").read_text()
+    servers = "".join(
+        f"ip address add {address}/32 dev lo\n"
+        f"python3 -m http.server 80 --bind {address} & echo $! >{address}.pid\n"
+        for address in (first, second)
+    )
+    newcomer = Newcomer(tmp_path, f"{servers}cat >dnslb.toml <<'END'\n{toml}END\n{command}", host)
+    try:
+        wait_until(lambda: ground.values(name) == {first, second})
+        newcomer.type(f"kill $(cat {first}.pid)")
+        wait_until(lambda: ground.values(name) == {second})
+    finally:
+        newcomer.close()
 
 
 def test_bind_guide_key_command_creates_the_granted_key(tmp_path: Path, named: StartNamed) -> None:
