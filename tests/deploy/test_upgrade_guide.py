@@ -20,6 +20,7 @@ from tests.tidy import ROOT
 __all__ = ["named"]
 
 GUIDE = ROOT / "docs/operations/upgrading.md"
+NOTES = "docs/operations/upgrade-notes.md"
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 SOLO = "docs/deploy/systemd/by-hand.md"
 
@@ -44,12 +45,12 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
 
     scripts = [block.script for block in blocks_of(GUIDE)]
     # Snapshots are for clusters: test_systemd_guide.py. This host has no Kubernetes.
-    backup, restore, let_go, install, change_over, back, back_to_the_copy = (
+    backup, restore, let_go, install, change_over, back = (
         script for script in scripts if not re.search("snapshot|kubectl", script)
     )
     (to_install,) = section(SOLO, "1. Install")
     # The release that the page starts from.
-    host.run(to_install.replace(f"dnslb-{__version__}", "dnslb-0.2.0"))
+    host.run(to_install.replace(f"dnslb-{__version__}", "dnslb-0.3.0"))
     to_copy, to_start = section(SOLO, "A single instance")
     host.run(to_copy)
     ours = ", ".join(f'"none://{address}:80"' for address in (A, B, C))
@@ -75,17 +76,20 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     order(f"clear {A}")
     wait(A, B, C)
 
+    (to_keep,) = re.findall(r"`(cp -a [^`]+)`,", (ROOT / NOTES).read_text())
+    host.run(f"systemctl stop dnslb; {to_keep.replace('0.1.0', '0.3.0')}")
     host.run(install)
     host.run(change_over)
     assert host.run("readlink /opt/dnslb") == f"dnslb-{__version__}\n"
     order(f"drain {C} --reason kernel")
     wait(A, B)
     host.run(back)
-    assert host.run("readlink /opt/dnslb") == "dnslb-0.2.0\n"
+    assert host.run("readlink /opt/dnslb") == "dnslb-0.3.0\n"
     order(f"drain {B} --reason kernel")
     wait(A)
     # The page says so of 0.1.0, which was not installed here.
-    said = host.run(back_to_the_copy.replace("0.1.0", "0.2.0"))
+    (back_to_the_copy,) = section(NOTES, "Roll back to 0.1.0")
+    said = host.run(back_to_the_copy.replace("0.1.0", "0.3.0"))
     assert B in said
     assert C in said
     wait(A, B, C)
