@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from dnslb import __version__
 from tests.deploy.cluster import AGAIN
 from tests.deploy.conftest import Seal
 from tests.deploy.guides import Reply, Shell, are_voters, section
@@ -172,7 +173,7 @@ def test_container_guide_runs_a_three_member_cluster(
     seal: Seal, switch: Switch, tmp_path: Path
 ) -> None:
     """On three hosts, for which ``ssh`` and ``scp`` of this test stand."""
-    tags = {"registry.example.org/dnslb:0.4.0"}
+    tags = {f"registry.example.org/dnslb:{__version__}"}
     hosts = {f"fra-{n}": Podman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)}
     for number, podman in enumerate(hosts.values(), 1):
         podman.connect = partial(switch.connect, address=f"10.0.0.{number}")

@@ -1,0 +1,35 @@
+"""Every copy of the version equals its source, `dnslb.__version__`.
+
+The wheel, the Debian package and the manual pages read the source when they are built. The files
+here cannot, and `dnslbctl` may import only `dnslb.api`.
+"""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from dnslb import __version__
+from tests.tidy import ROOT
+
+VERSION = r"(\d+\.\d+\.\d+)"
+COPIES = {
+    "dnslbctl/__init__.py": rf'__version__ = "{VERSION}"',
+    "docs/deploy/helm/dnslb/Chart.yaml": rf"(?m)^(?:version|appVersion): {VERSION}",
+    "docs/deploy/kubernetes/*/kustomization.yaml": rf"newTag: {VERSION}",
+    "docs/**/*.md": rf"(?:/dnslb:|/dnslb_|venv /opt/dnslb-){VERSION}",
+    "docs/deploy/systemd/by-hand.md": rf"dnslb-{VERSION}",
+}
+"""For each glob of files, the pattern of the places that name the current release."""
+
+
+@pytest.mark.parametrize("files", COPIES)
+def test_copies_of_the_version_match_the_source(files: str) -> None:
+    found = [
+        (path.relative_to(ROOT).as_posix(), version)
+        for path in ROOT.glob(files)
+        for version in re.findall(COPIES[files], path.read_text())
+    ]
+    assert found
+    assert [copy for copy in found if copy[1] != __version__] == []
