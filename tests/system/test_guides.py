@@ -1,4 +1,4 @@
-"""The examples in the README, the tutorial and the BIND guide, run as written but for paths and ports."""
+"""The examples in the README and the guides, run as written but for paths and ports."""
 
 from __future__ import annotations
 
@@ -135,6 +135,34 @@ def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path:
     finally:
         newcomer.close()
     assert "0 errors" in read(newcomer.log)
+
+
+def test_tutorial_shows_the_output_of_its_commands(network: MakeNetwork, tmp_path: Path) -> None:
+    page = "docs/getting-started.md"
+    steps = [step for step in blocks(page, "sh") if re.search("dnslbctl (status|why)", step)]
+    newcomer = Newcomer(tmp_path, FIRST_ZONE, network("host").places["host"])
+    try:
+        newcomer.wait_for(1, 2)
+        for step, shown in zip(steps, blocks(page, "text"), strict=True):
+            *preparation, command = step.splitlines()
+            before = newcomer.type("\n".join(preparation))
+            for in_time in looks(PATIENCE_S):
+                printed = before + newcomer.type(command)
+                if re.fullmatch(output_pattern(shown), printed):
+                    break
+                assert in_time, printed
+    finally:
+        newcomer.close()
+
+
+def output_pattern(shown: str) -> str:
+    """Return a pattern for an excerpt of output, whatever the host name, times and durations."""
+    varying = r"(^\.\.\.\n|laptop|\d\d:\d\d:\d\dZ|[\d.]+ ?m?s\b)"
+    parts = re.split(varying, shown, flags=re.MULTILINE)
+    return "".join(
+        r"(?:.*\n)*" if part == "...\n" else ".+" if index % 2 else re.escape(part)
+        for index, part in enumerate(parts)
+    )
 
 
 def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
