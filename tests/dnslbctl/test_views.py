@@ -32,14 +32,14 @@ def _daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 @pytest.mark.parametrize(
     ("line", "shown"),
     [
-        ("why www", ["www.example.org  [", "192.0.2.2:80", "192.0.2.1:80"]),
+        ("why www", ["www.example.org  [", "192.0.2.2  ✗ down", "192.0.2.1  ✓ up"]),
         ("why https://www.example.org:8443/x", ["www.example.org  ["]),
-        ("why 192.0.2.3", ["api.example.org  [", "192.0.2.3:80"]),
+        ("why 192.0.2.3", ["api.example.org  [", "192.0.2.3  ✓ up"]),
         ("why 192.0.2.1", ["NAME", "api.example.org", "✗ down", "www.example.org", "✓ up"]),
-        ("endpoints api", ["api.example.org", "192.0.2.1:443", "192.0.2.3:80"]),
+        ("endpoints api", ["api.example.org", "192.0.2.1 ", "192.0.2.3 "]),
         ("endpoints --state Down", ["www.example.org", "192.0.2.2", "api.example.org"]),
         ("endpoints --state unknown", ["no endpoints match the filter"]),
-        ("endpoints --sort state", ["NAME", "192.0.2.2", "192.0.2.1:443", "192.0.2.1:80"]),
+        ("endpoints --sort state", ["NAME", "192.0.2.2", "192.0.2.1  ✗ down", "192.0.2.1  ✓ up"]),
     ],
 )
 def test_output_shows_the_selected_items_in_order(
