@@ -185,7 +185,7 @@ class FailoverWatchdog:
             a for a in health.failing if a in published and (lb.name, a) not in self._rejected
         ]
         zone = self._zone_of(lb)
-        if failing and zone is not None and context.settings.drift != "restore":
+        if failing and zone and lb.name in zone.names_read and context.settings.drift != "restore":
             keys = (RRsetKey(lb.name, rtype) for rtype in lb.rtypes)
             edited = [
                 key.rtype
@@ -194,23 +194,32 @@ class FailoverWatchdog:
                 and not matches_our_write(zone.rrsets.get(key), owned)
             ]
             failing = [address for address in failing if rtype_of(address) not in edited]
-        return _beyond_min_published(lb, health.healthy, failing) if health.healthy else failing
+        if not (failing and health.healthy):
+            return failing
+        balancer, mono = context.balancers[lb.name], context.now.mono
+        ready = {
+            address: priority
+            for address, priority in health.healthy.items()
+            if address not in balancer.awaiting
+            and self._has_passed(_end_of_up_after(balancer, address, mono), mono)
+        }
+        return _beyond_min_published(lb, ready or health.healthy, failing)
 
     def _end_of_waits(self, balancer: Balancer, health: _Health, healthy_mono: float) -> float:
         """Return when the waits of safety rules 2.4, 4.7 and 4.9 end; each of them is bounded."""
         lb = balancer.lb
-        ready_mono = max(
-            healthy_mono,
-            min(
-                damper.since_mono + (damper.required_duration_s(lb.policy, healthy_mono) or 0.0)
-                for damper in (balancer.dampers[address] for address in health.healthy)
-            ),
-        )
+        ends = (_end_of_up_after(balancer, address, healthy_mono) for address in health.healthy)
+        ready_mono = max(healthy_mono, min(ends))
         outage = self._store.decisions.guard.outages.failures_of(lb.name)
         if outage is not None and outage.down_since is not None:
             ready_mono += lb.policy.up_after_s + RETURN_S
         zone = self._zone_of(lb)
         return ready_mono if zone is None else max(ready_mono, zone.read_after_mono)
+
+
+def _end_of_up_after(balancer: Balancer, address: str, mono: float) -> float:
+    damper = balancer.dampers[address]
+    return damper.since_mono + (damper.required_duration_s(balancer.lb.policy, mono) or 0.0)
 
 
 def _health_of(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _Health:

@@ -188,6 +188,36 @@ def test_min_published_excuses_only_the_addresses_that_it_needs(least):
     assert len(world.dns(WWW)) == 3
 
 
+def kept_for_min_published(**policy) -> World:
+    """Return a world in which B is down but kept in DNS, and the withdrawn C has just recovered."""
+    world = healthy(balancer(WWW, A, B, C, min_published=2, **policy))
+    for votes in ({C: "down"}, {B: "down"}):
+        world.vote_all(votes)
+        world.wait(100)
+    world.slow = True
+    world.vote_all({C: "up"})
+    return world
+
+
+def test_min_published_excuses_an_address_while_its_replacement_waits_for_up_after():
+    fires_after(kept_for_min_published(up_after_s=60), 60 + 30)
+
+
+def test_min_published_excuses_an_address_while_its_replacement_awaits_failback():
+    world = kept_for_min_published(failback="manual")
+    stays_quiet(world)
+    assert world.command("approve", *world.held()).ok
+    fires_after(world, 30)
+
+
+def test_drift_setting_is_no_excuse_for_a_record_that_was_never_read():
+    before = healthy(drift="hold")
+    world = World(before.settings, records=before.records, state=before.state)
+    world.hold_reads = True
+    world.start().vote_all({A: "down", B: "up"})
+    assert "has not been able to read the zone" in fires_after(world, 30).sentence
+
+
 @pytest.mark.parametrize("drift", ["report", "hold"])
 def test_edited_record_that_the_drift_setting_keeps_raises_nothing(drift):
     world = healthy(drift=drift)
