@@ -19,6 +19,7 @@ COPIES = {
     "docs/deploy/helm/dnslb/Chart.yaml": rf"(?m)^(?:version|appVersion): {VERSION}",
     "docs/deploy/kubernetes/*/kustomization.yaml": rf"newTag: {VERSION}",
     "docs/**/*.md": rf"(?:/dnslb:|/dnslb_|venv /opt/dnslb-){VERSION}",
+    "docs/guides/high-availability.md": rf" voter .* {VERSION} ",
     "docs/deploy/systemd/by-hand.md": rf"dnslb-{VERSION}",
 }
 """For each glob of files, the pattern of the places that name the current release."""
