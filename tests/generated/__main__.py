@@ -17,7 +17,7 @@ import time
 import traceback
 from collections.abc import Iterator
 
-from tests.generated import simulation
+from tests.generated import processes, simulation
 from tests.generated.generator import generate
 from tests.generated.oracle import Violation
 from tests.generated.scenario import Scenario, parse
@@ -45,10 +45,10 @@ def scenarios(text: str) -> Iterator[Scenario]:
         yield from map(generate, range(int(first), int(last or first) + 1))
 
 
-def attempt(scenario: Scenario, *, verbose: bool = False) -> Violation | None:
+def attempt(scenario: Scenario, *, verbose: bool = False, real: bool = False) -> Violation | None:
     signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
     try:
-        simulation.run(scenario, print if verbose else None)
+        (processes if real else simulation).run(scenario, print if verbose else None)
     except Violation as violation:
         return violation
     except Exception as error:  # noqa: BLE001 - reported as the scenario's result
@@ -77,21 +77,25 @@ def main() -> int:
     parser.add_argument(
         "--shrink", type=int, default=3, metavar="N", help="shorten the first N failures"
     )
+    parser.add_argument("--real", action="store_true", help="use real processes and real time")
     options = parser.parse_args()
     if any(os.environ.get(name) != value for name, value in ENVIRONMENT.items()):
         kept = {name: os.environ[name] for name in KEPT_VARIABLES if name in os.environ}
         os.execve(sys.executable, sys.orig_argv, kept | ENVIRONMENT)
-    sys.addaudithook(_forbid_real_io)
+    if options.real:
+        processes.enter_own_network()
+    else:
+        sys.addaudithook(_forbid_real_io)
     signal.signal(signal.SIGVTALRM, _abort_busy_loop)
     gc.freeze()
     gc.set_threshold(50_000, 10, 50)
     count = failures = 0
     for count, scenario in enumerate(scenarios(options.scenarios), 1):  # noqa: B007 - used below
-        if (violation := attempt(scenario, verbose=options.verbose)) is None:
+        if (violation := attempt(scenario, verbose=options.verbose, real=options.real)) is None:
             continue
         failures += 1
         print(f"seed {scenario.seed}: {violation}", flush=True)
-        if failures <= options.shrink and not options.verbose:
+        if failures <= options.shrink and not (options.verbose or options.real):
             rule = violation.rule
             short = shrink(
                 scenario, lambda one, rule=rule: getattr(attempt(one), "rule", "") == rule

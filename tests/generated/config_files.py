@@ -9,6 +9,7 @@ from tests.generated.scenario import (
     BARE_CHECKS,
     FALLBACK,
     HOSTS_ZONE,
+    Scenario,
     host_name,
     internal_address,
 )
@@ -23,7 +24,7 @@ def url(check: str, host: str) -> str:
     return f"{check}://{host}{endings.get(check, '')}"
 
 
-def toml(settings: dict[str, object]) -> str:
+def _toml(settings: dict[str, object]) -> str:
     return "".join(f"{key} = {_toml_value(value)}\n" for key, value in settings.items())
 
 
@@ -35,7 +36,36 @@ def _toml_value(value: object) -> str:
     return json.dumps(value)
 
 
-def load_balancer_tables(world: World, directory: Path) -> str:
+def write_all(world: World, directory: Path, provider_settings: dict[str, object]) -> None:
+    """Write the targets files, and the configuration file ``MEMBER.toml`` of each member."""
+    _write_targets_files(world, directory)
+    tables = _load_balancer_tables(world, directory)
+    for member in world.scenario.member_ids:
+        settings = _member_settings(world.scenario, directory, member) | provider_settings
+        (directory / f"{member}.toml").write_text(_toml(settings) + tables)
+
+
+def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[str, object]:
+    settings = {
+        "instance-identifier": member,
+        "control-socket": str(directory / f"{member}.sock"),
+        "port": 0,
+        "provider": scenario.provider,
+        "owner-id": "generated",
+        **({} if scenario.journal else {"journal-max-age": 0}),
+    }
+    if scenario.members == 1:
+        return settings | {"election": "singleton", "state-dir": str(directory / "state" / member)}
+    return settings | {
+        "election": "raft",
+        "raft-dir": str(directory / "state"),
+        "raft-address": f"127.0.0.{member[1]}:7000",
+        "raft-first-members": [f"{one}=127.0.0.{one[1]}:7000" for one in scenario.member_ids],
+        "raft-profile": scenario.raft_profile,
+    }
+
+
+def _load_balancer_tables(world: World, directory: Path) -> str:
     text = "" if world.scenario.guard else '[guard]\nmax-withdraw-total = "100%"\n'
     for balancer in world.balancers.values():
         name = balancer.name
@@ -51,7 +81,7 @@ def load_balancer_tables(world: World, directory: Path) -> str:
             "fallback": name.when_all_down == "fallback" and [FALLBACK],
         }
         given = {key: value for key, value in options.items() if value}
-        text += f'[lb."{name.fqdn}"]\n{toml(_endpoints(balancer, directory) | given)}'
+        text += f'[lb."{name.fqdn}"]\n{_toml(_endpoints(balancer, directory) | given)}'
     return text
 
 
@@ -93,7 +123,7 @@ def service_name(balancer: Balancer) -> str:
     return f"_{service}._tcp.{balancer.name.label}.{HOSTS_ZONE}"
 
 
-def write_targets_files(world: World, directory: Path) -> None:
+def _write_targets_files(world: World, directory: Path) -> None:
     """Write the targets files whose content has changed."""
     contents: dict[str, list[object]] = {"empty": []}
     for balancer in world.balancers.values():

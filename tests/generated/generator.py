@@ -13,28 +13,25 @@ from dataclasses import replace
 from tests.generated.scenario import BARE_CHECKS, Name, Scenario, Step
 
 NAME_COUNTS = {
-    1: 12,
-    2: 14,
-    3: 14,
-    4: 8,
-    5: 6,
-    6: 6,  # with options-path, page checks slow down above 5 names per server
-    10: 6,
-    11: 8,  # and otherwise above 10
-    15: 2,
-    17: 3,  # BIND is read by a zone transfer from 16 names
-    20: 2,
-    21: 3,  # the status lists 20 names; 20 updates are pipelined
-    49: 0.5,
-    51: 1,  # 50 changes are reported together
-    99: 0.3,
-    101: 0.6,  # 100 alerts per kind, immediate rechecks and stored withdrawals
-    151: 0.3,
-    201: 0.3,  # 150 names per read; 200 changes per update, batch and probe
-    251: 0.3,  # above 250 names, the status is built less often
+    1: 22,
+    2: 24,
+    3: 16,
+    5: 5,
+    6: 6,  # With options-path, page checks slow down above 5 names per server.
+    10: 3,
+    11: 7,  # Otherwise they do above 10.
+    15: 1,
+    17: 2,  # BIND is read by a zone transfer from 16 names.
+    20: 1,
+    21: 1.5,  # The status lists 20 names, and 20 messages to BIND are pipelined.
+    51: 0.7,  # 50 changes are reported together.
+    101: 0.4,  # 100 alerts per kind, immediate rechecks, and IDs in one approval.
+    151: 0.15,  # 150 names per read.
+    201: 0.15,  # 200 changes per update, batch or permission probe.
+    251: 0.15,  # Above 250 names, the status is built less often.
 }
 """The weight of each number of names. Most numbers are on one side of a threshold in dnslb."""
-ZONE_COUNTS = {1: 20, 2: 8, 3: 2, 9: 1, 65: 0.3}
+ZONE_COUNTS = {1: 20, 2: 8, 3: 2, 9: 0.5, 65: 0.1}
 """Zone files are reloaded 8 at a time, and 64 zones are written at once."""
 SERVER_COUNTS = {2: 4, 3: 4, 4: 6, 6: 4, 8: 3, 26: 0.6, 100: 0.2}
 """Kubernetes lists 25 nodes per page, and name servers accept 100 addresses per name."""
@@ -121,7 +118,7 @@ class _Generator:
         templates = [self.make_template() for _ in range(self.pick({1: 3, 2: 2, 4: 2}))]
         is_same_servers = self.chance(0.3)
         names = []
-        for number in range(count + self.pick({0: 2, 1: 2, 6: 1})):
+        for number in range(count + self.pick({0: 3, 1: 4, 6: 1})):
             template, zone = self.random.choice(templates), zones[number % zone_count]
             in_subzone = self.leftover == "subzone" and zone == "example.org" and number < 4
             name = replace(template, label=f"n{number}{'.eu' if in_subzone else ''}", zone=zone)
@@ -178,7 +175,7 @@ class _Generator:
         else:
             yield Step("start", wait=self.pick({None: 3, 25: 1}))
         for _ in range(
-            2 if len(self.names) > 30 or self.members > 1 else self.random.randint(2, 4)
+            2 if len(self.names) > 30 or self.members > 1 else self.random.randint(2, 3)
         ):
             yield from getattr(self, self.random.choice(chosen))(self.name())
 

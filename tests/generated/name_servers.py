@@ -9,8 +9,9 @@ from __future__ import annotations
 import hmac
 import socket
 import struct
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
+from pathlib import Path
 
 import dns.flags
 import dns.message
@@ -27,7 +28,7 @@ import dns.zone
 from dns.rdatatype import RdataType
 
 from tests.generated.network import Socket
-from tests.generated.scenario import HOSTS_ZONE
+from tests.generated.scenario import FOREIGN, HOSTS_ZONE, Scenario, host_name, record_type
 from tests.generated.world import World
 
 RRsets = Mapping[tuple[str, str], tuple[int, frozenset[str]]]
@@ -74,6 +75,28 @@ class Zone:
         self.replace(rrsets, increments_serial=False)
 
 
+def initial_zones(scenario: Scenario) -> dict[str, Zone]:
+    """Return the zones as they are before dnslb first starts."""
+    zones = {name: Zone(name) for name in scenario.zones}
+    for zone in zones.values():
+        zone.rrsets[f"mail.{zone.name}", "A"] = (300, frozenset({FOREIGN}))
+    for name in scenario.names:
+        values = [scenario.value(name, server) for server in name.servers]
+        if name.source == "cname":
+            values = [f"{values[0]}." if name.existing == "same" else f"{host_name(199)}."]
+        elif name.existing == "other":
+            values = [*values[:99], FOREIGN]
+        for value in values if name.existing != "none" else ():
+            rrsets, key = zones[name.zone].rrsets, (name.fqdn, record_type(value))
+            rrsets[key] = (name.existing_ttl, rrsets.get(key, (0, frozenset()))[1] | {value})
+    return zones
+
+
+def write_key_file(path: Path) -> None:
+    path.write_text(f'key "dnslb-key" {{ algorithm hmac-sha256; secret "{KEY_SECRET}"; }};\n')
+    path.chmod(0o600)
+
+
 def _soa(serial: int) -> tuple[int, frozenset[str]]:
     return 300, frozenset({f"ns1.{HOSTS_ZONE}. hostmaster.{HOSTS_ZONE}. {serial} 3600 600 86400 5"})
 
@@ -86,6 +109,17 @@ def values_at(rrsets: RRsets, name: str) -> set[str]:
     """Return the addresses or the CNAME target at a name."""
     found = (rrsets.get((name, rtype), (0, ()))[1] for rtype in ADDRESS_TYPES)
     return {value.removesuffix(".") for values in found for value in values}
+
+
+def ttls_at(rrsets: RRsets, name: str) -> set[int]:
+    return {rrsets[name, rtype][0] for rtype in ADDRESS_TYPES if (name, rtype) in rrsets}
+
+
+def changed_values(old: RRsets, new: RRsets) -> Iterator[tuple[str, set[str], set[str]]]:
+    """Yield each name whose addresses or CNAME target changed, with the old and the new ones."""
+    for name in sorted({key[0] for key in old.keys() | new if old.get(key) != new.get(key)}):
+        if (before := values_at(old, name)) != (after := values_at(new, name)):
+            yield name, before, after
 
 
 @lru_cache(4096)

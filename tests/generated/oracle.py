@@ -49,7 +49,7 @@ Alert = Mapping[str, Any]
 class Violation(Exception):
     def __init__(self, rule: str, text: str) -> None:
         super().__init__(f"{rule}: {text}")
-        self.rule = rule
+        self.rule, self.text = rule, text
 
 
 @dataclass
@@ -87,7 +87,10 @@ class _NameState:
 class Oracle:
     """``served`` returns what the primary and the secondary name server return for a name."""
 
-    def __init__(self, world: World, served: Callable[[str], tuple[set[str], set[str]]]) -> None:
+    def __init__(
+        self, world: World, served: Callable[[str], tuple[set[str], set[str]]], patience_s: float
+    ) -> None:
+        self._patience_s = patience_s
         self.world = world
         self.scenario = world.scenario
         self.served = served
@@ -151,7 +154,7 @@ class Oracle:
         state.written_types |= set(map(record_type, before ^ after))
         if state.written_types >= set(map(record_type, after)):
             state.ownership = "managed"
-        old_news = now - STALE_WRITE_S
+        old_news = now - STALE_WRITE_S - self._patience_s
         for value in before - after:
             self._withdrawals.append((now, fqdn))
             if bounds.required.get(value, NEVER) < old_news:
@@ -442,7 +445,7 @@ class Oracle:
             return
         first_s = SOURCE_LAG_S.get(name.source, 0) + (name.interval or 1) + SLACK_S
         free_from = max(self._leads_from + first_s, balancer.added + first_s, state.blocked_until)
-        limit_s = self._write_s + (HANDOVER_S if self.needs_handover else 0)
+        limit_s = self._write_s + self._patience_s + (HANDOVER_S if self.needs_handover else 0)
         wrong = {("stuck", v): bounds.forbidden.get(v, LONG_AGO) for v in published - state.held}
         if not (is_cname and published):
             wrong |= {
@@ -496,7 +499,7 @@ class Oracle:
             interval_s = page_s if balancer.is_bare else name.interval or 1
             due[""] = since + REPORT_MAX_AGE_S + 10 + interval_s + max(UNKNOWN_S, 3 * interval_s)
         for value, time in due.items():
-            if time + SLACK_S < now:
+            if time + SLACK_S + self._patience_s < now:
                 self._overdue.append((balancer, value))
             elif time < NEVER:
                 self.is_settled = False

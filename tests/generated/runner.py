@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -19,6 +20,8 @@ class Installation(Protocol):
     """dnslb's members and everything around them, which follows the `World`."""
 
     members: list[str]
+    patience_s: float
+    """How much longer than documented everything may take, because the machine may be busy."""
     on_write: Callable[[str, set[str], set[str]], None]
 
     def served(self, fqdn: str) -> tuple[set[str], set[str]]: ...
@@ -36,6 +39,18 @@ class Installation(Protocol):
         """Send a request to a member's control API, and return the status and the JSON body."""
 
 
+async def exchange(stream: trio.abc.Stream, path: str, body: object) -> tuple[int, Any]:
+    """Make one request to the control API: a POST, or a GET if ``body`` is None."""
+    content = b"" if body is None else json.dumps(body).encode()
+    head = (
+        f"{'GET' if body is None else 'POST'} /v1/{path} HTTP/1.0\r\nHost: dnslb\r\n"
+        f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n\r\n"
+    )
+    await stream.send_all(head.encode() + content)
+    response = b"".join([data async for data in stream])
+    return int(response.split(None, 2)[1]), json.loads(response.partition(b"\r\n\r\n")[2])
+
+
 class Runner:
     def __init__(
         self, world: World, installation: Installation, log: Callable[[str], None]
@@ -43,7 +58,7 @@ class Runner:
         self.world = world
         self.installation = installation
         self.log = log
-        self.oracle = Oracle(world, installation.served)
+        self.oracle = Oracle(world, installation.served, installation.patience_s)
         self.running: list[str] = []
         self._alerts_due = 0.0
         self._watch_closely_until = 0.0

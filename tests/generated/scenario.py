@@ -99,6 +99,10 @@ class Scenario(_Terse):
     def zones(self) -> list[str]:
         return sorted({name.zone for name in self.names})
 
+    @property
+    def member_ids(self) -> list[str]:
+        return [f"m{number + 1}" for number in range(self.members)]
+
     def address(self, server: int) -> str:
         return f"2001:db8::{server}" if server in self.ipv6 else f"192.0.2.{server}"
 

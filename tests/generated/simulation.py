@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import os
 import random
@@ -34,18 +33,20 @@ from dnslb.sources.prober.prober import Prober
 from tests.doubles.hosted.api import SECRET
 from tests.generated import config_files, edges, hosted
 from tests.generated.name_servers import (
-    ADDRESS_TYPES,
-    KEY_SECRET,
     NameServer,
     Primary,
     RRsets,
     Zone,
+    changed_values,
+    initial_zones,
+    ttls_at,
     values_at,
+    write_key_file,
 )
 from tests.generated.network import MEMBER, Network, Service
 from tests.generated.oracle import Violation
-from tests.generated.runner import Runner
-from tests.generated.scenario import FOREIGN, HOSTS_ZONE, Scenario, host_name, record_type
+from tests.generated.runner import Runner, exchange
+from tests.generated.scenario import HOSTS_ZONE, Scenario, host_name, record_type
 from tests.generated.world import World
 
 WALL_AT_START = 1_780_000_000.0
@@ -53,23 +54,6 @@ RESOLVER, API = "10.53.0.100", ("127.0.0.1", 8053)
 NAME_SERVERS = {"ns1": "10.53.0.1", "ns2": "10.53.0.2", "ns3": "10.53.0.3"}
 SUBZONE = "eu.example.org"
 Log = Callable[[str], None]
-
-
-def initial_zones(scenario: Scenario) -> dict[str, Zone]:
-    """Return the zones as they are before dnslb first starts."""
-    zones = {name: Zone(name) for name in scenario.zones}
-    for zone in zones.values():
-        zone.rrsets[f"mail.{zone.name}", "A"] = (300, frozenset({FOREIGN}))
-    for name in scenario.names:
-        values = [scenario.value(name, server) for server in name.servers]
-        if name.source == "cname":
-            values = [f"{values[0]}." if name.existing == "same" else f"{host_name(199)}."]
-        elif name.existing == "other":
-            values = [*values[:99], FOREIGN]
-        for value in values if name.existing != "none" else ():
-            rrsets, key = zones[name.zone].rrsets, (name.fqdn, record_type(value))
-            rrsets[key] = (name.existing_ttl, rrsets.get(key, (0, frozenset()))[1] | {value})
-    return zones
 
 
 @dataclass
@@ -82,9 +66,11 @@ class _Process:
 class Simulation(trio.abc.HostnameResolver):
     """Implements `Installation`."""
 
+    patience_s = 0.0
+
     def __init__(self, world: World, directory: Path) -> None:
         self.world, self.scenario, self.directory = world, world.scenario, directory
-        self.members = [f"m{number + 1}" for number in range(self.scenario.members)]
+        self.members = self.scenario.member_ids
         self.on_write: Callable[[str, set[str], set[str]], None] = lambda *_: None
         self.nursery: trio.Nursery
         self.network = Network()
@@ -102,10 +88,8 @@ class Simulation(trio.abc.HostnameResolver):
     # ---------------------------------------------------------------------------------------- DNS
 
     def _on_change(self, old: RRsets, new: RRsets) -> None:
-        names = {key[0] for key in old.keys() | new if old.get(key) != new.get(key)}
-        for name in sorted(names):
-            if (before := values_at(old, name)) != (after := values_at(new, name)):
-                self.on_write(name, before, after)
+        for change in changed_values(old, new):
+            self.on_write(*change)
 
     def served(self, fqdn: str) -> tuple[set[str], set[str]]:
         zone = self._zone_of[fqdn]
@@ -115,8 +99,7 @@ class Simulation(trio.abc.HostnameResolver):
         ) if zone.name in self._frozen else values
 
     def ttls(self, fqdn: str) -> set[int]:
-        rrsets = self._zone_of[fqdn].rrsets
-        return {rrsets[fqdn, rtype][0] for rtype in ADDRESS_TYPES if (fqdn, rtype) in rrsets}
+        return ttls_at(self._zone_of[fqdn].rrsets, fqdn)
 
     def _records(self, zone: str) -> RRsets | None:
         found = self._hosts if zone == HOSTS_ZONE else self._zones.get(zone)
@@ -184,10 +167,7 @@ class Simulation(trio.abc.HostnameResolver):
         if provider == "bind":
             primary, key = Primary(self.world, self._zones), self.directory / "key"
             services[NAME_SERVERS["ns1"], 53] = Service(primary.respond, 0.005, refuses)
-            key.write_text(
-                f'key "dnslb-key" {{ algorithm hmac-sha256; secret "{KEY_SECRET}"; }};\n'
-            )
-            key.chmod(0o600)
+            write_key_file(key)
             return {"bind-server": NAME_SERVERS["ns1"], "bind-key-file": str(key)}
         url = f"http://{API[0]}:{API[1]}"
         if provider == "cloudflare":
@@ -221,31 +201,7 @@ class Simulation(trio.abc.HostnameResolver):
         self._frozen = {zone.name: self._frozen.get(zone.name, zone.rrsets)} if zone else {}
         self._hosts.replace(self._host_records())
         self.kubernetes.follow_world()
-        config_files.write_targets_files(self.world, self.directory)
-        tables = config_files.load_balancer_tables(self.world, self.directory)
-        for member in self.members:
-            text = config_files.toml(self._settings(member)) + tables
-            (self.directory / f"{member}.toml").write_text(text)
-
-    def _settings(self, member: str) -> dict[str, object]:
-        settings = {
-            "election": "singleton",
-            "instance-identifier": member,
-            "control-socket": str(self.directory / f"{member}.sock"),
-            "provider": self.scenario.provider,
-            "owner-id": "generated",
-            **self._provider_settings,
-            **({} if self.scenario.journal else {"journal-max-age": 0}),
-        }
-        if len(self.members) == 1:
-            return settings | {"state-dir": str(self.directory / "state" / member)}
-        return settings | {
-            "election": "raft",
-            "raft-dir": str(self.directory / "state"),
-            "raft-address": f"127.0.0.{member[1]}:7000",
-            "raft-first-members": [f"{one}=127.0.0.{one[1]}:7000" for one in self.members],
-            "raft-profile": self.scenario.raft_profile,
-        }
+        config_files.write_all(self.world, self.directory, self._provider_settings)
 
     async def start(self, member: str) -> None:
         if member in self.network.isolated:
@@ -296,18 +252,9 @@ class Simulation(trio.abc.HostnameResolver):
             (self.directory / "killed").rename(state)
 
     async def request(self, member: str, path: str, body: object = None) -> tuple[int, Any]:
-        content = b"" if body is None else json.dumps(body).encode()
-        head = (
-            f"{'GET' if body is None else 'POST'} /v1/{path} HTTP/1.0\r\nHost: dnslb\r\n"
-            f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n\r\n"
-        )
-        response = b""
         with self.network.socket() as sock:
             await sock.connect((member, 0))
-            await sock.send(head.encode() + content)
-            while data := await sock.recv(1 << 24):
-                response += data
-        return int(response.split(None, 2)[1]), json.loads(response.partition(b"\r\n\r\n")[2])
+            return await exchange(trio.SocketStream(sock), path, body)
 
     async def open_tcp(self, port: int, host: str) -> list[trio.SocketListener]:
         return [self.network.listen((host, port), socket.AF_INET)]

@@ -1,0 +1,232 @@
+"""Runs a scenario in real time: dnslb as processes, a real BIND, and checks over real sockets.
+
+This covers what the simulation replaces. Everything runs in a network namespace of its own.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import dns.exception
+import dns.query
+import dns.zone
+import trio
+
+from tests.generated import config_files
+from tests.generated.name_servers import (
+    RRsets,
+    changed_values,
+    initial_zones,
+    ttls_at,
+    values_at,
+    write_key_file,
+)
+from tests.generated.oracle import Violation
+from tests.generated.runner import Runner, exchange
+from tests.generated.scenario import BARE_CHECKS, Scenario, internal_address
+from tests.generated.world import World
+
+_CLONE_NEWUSER, _CLONE_NEWNET = 0x10000000, 0x40000000
+_LOCAL_NETWORKS = ("192.0.2.0/24", "10.0.0.0/24")
+_PROVIDER_FAULTS = ("break", "glitch", "refuse", "freeze", "cut")
+_REPLACEMENTS = {"timeout": "refused", "unroutable": "error", "isolate": "kill", "cordon": "drain"}
+START_S_MAX = 120
+
+
+def enter_own_network() -> None:
+    """Move this process into a new network namespace, in which the servers' addresses are local."""
+    user, group, libc = os.getuid(), os.getgid(), ctypes.CDLL(None, use_errno=True)
+    if libc.unshare(_CLONE_NEWNET | (_CLONE_NEWUSER if user else 0)) != 0:
+        raise OSError(ctypes.get_errno(), "cannot create a network namespace")
+    if user:
+        maps = {"setgroups": "deny", "uid_map": f"0 {user} 1", "gid_map": f"0 {group} 1"}
+        for name, text in maps.items():
+            Path("/proc/self", name).write_text(text)
+    _ip("link set lo up", *(f"address add {network} dev lo" for network in _LOCAL_NETWORKS))
+
+
+def _program(name: str) -> str:
+    return shutil.which(name) or f"/usr/sbin/{name}"
+
+
+def _ip(*commands: str) -> None:
+    subprocess.run(
+        [_program("ip"), "-batch", "-"], input="\n".join(commands), text=True, check=True
+    )
+
+
+def restricted(scenario: Scenario) -> Scenario:
+    """Return a similar scenario with only what this module provides."""
+    names = tuple(
+        replace(
+            name,
+            source=name.source if name.source in ("static", "table") else "file",
+            check=name.check if name.check in (*BARE_CHECKS, "tcp") else "http",
+        )
+        for name in scenario.names[:21]
+    )
+    steps = tuple(
+        replace(step, how=_REPLACEMENTS.get(step.how, step.how))
+        for step in scenario.steps
+        if step.action not in _PROVIDER_FAULTS
+    )
+    return Scenario(scenario.seed, names, steps, members=scenario.members, guard=scenario.guard)
+
+
+class Processes:
+    """Implements `Installation`."""
+
+    patience_s = 30.0
+
+    def __init__(self, world: World, directory: Path, nursery: trio.Nursery) -> None:
+        self.world, self.directory, self.nursery = world, directory, nursery
+        self.members = world.scenario.member_ids
+        self.on_write: Callable[[str, set[str], set[str]], None] = lambda *_: None
+        self._zones = initial_zones(world.scenario)
+        self._zone_of = {name.fqdn: self._zones[name.zone] for name in world.scenario.names}
+        self._processes: dict[str, trio.Process] = {}
+        self._web_servers: dict[int, trio.CancelScope] = {}
+
+    async def _spawn(self, name: str, *command: str) -> None:
+        """Start a process, which is terminated when the nursery is cancelled."""
+        async with await trio.open_file(self.directory / f"{name}.log", "a") as log:
+            run = partial(
+                trio.run_process, command, stdout=log.wrapped, stderr=subprocess.STDOUT, check=False
+            )
+            self._processes[name] = await self.nursery.start(run)
+
+    # --------------------------------------------------------------------------------------- BIND
+
+    async def start_named(self) -> None:
+        directory = trio.Path(self.directory)
+        write_key_file(self.directory / "key")
+        text = (
+            f'include "{directory}/key"; controls {{}}; options {{ directory "{directory}";'
+            "pid-file none; session-keyfile none; listen-on { 127.0.0.1; }; listen-on-v6 { none; };"
+            "recursion no; dnssec-validation no; notify no; empty-zones-enable no; };"
+        )
+        for name, zone in self._zones.items():
+            zone.on_change = self._on_change
+            await (directory / name).write_text(zone.to_text())
+            text += f'zone "{name}" {{ type primary; file "{name}"; allow-transfer {{ any; }};'
+            text += "allow-update { key dnslb-key; }; };"
+        await (directory / "named.conf").write_text(text)
+        await self._spawn("named", _program("named"), "-g", "-n1", "-c", f"{directory}/named.conf")
+        with trio.fail_after(START_S_MAX):
+            while True:
+                with suppress(OSError, dns.exception.DNSException):
+                    await self._read_zones()
+                    break
+                await trio.sleep(0.2)
+        self.nursery.start_soon(self._watch_zones)
+
+    async def _read_zones(self) -> None:
+        def transfer(name: str) -> str:
+            messages = dns.query.xfr("127.0.0.1", name, relativize=False, lifetime=START_S_MAX)
+            return dns.zone.from_xfr(messages, relativize=False).to_text(relativize=False)
+
+        for name, zone in self._zones.items():
+            zone.load(await trio.to_thread.run_sync(transfer, name))
+
+    async def _watch_zones(self) -> None:
+        while True:
+            await trio.sleep(0.3)
+            await self._read_zones()
+
+    def _on_change(self, old: RRsets, new: RRsets) -> None:
+        for change in changed_values(old, new):
+            self.on_write(*change)
+
+    def served(self, fqdn: str) -> tuple[set[str], set[str]]:
+        values = values_at(self._zone_of[fqdn].rrsets, fqdn)
+        return values, values
+
+    def ttls(self, fqdn: str) -> set[int]:
+        return ttls_at(self._zone_of[fqdn].rrsets, fqdn)
+
+    # -------------------------------------------------------------------------------- web servers
+
+    async def follow_world(self) -> None:
+        listed = {server for one in self.world.balancers.values() for server in one.entries}
+        wanted = {server for server in listed if self.world.servers[server].state != "refused"}
+        for server in self._web_servers.keys() - wanted:
+            self._web_servers.pop(server).cancel()
+            await trio.sleep(0.01)
+        for server in wanted - self._web_servers.keys():
+            self._web_servers[server] = await self.nursery.start(self._serve_web, server)
+        bind = {"bind-server": "127.0.0.1", "bind-key-file": str(self.directory / "key")}
+        config_files.write_all(self.world, self.directory, bind | {"verify-servers": "127.0.0.1"})
+
+    async def _serve_web(self, server: int, task_status: Any) -> None:
+        async def respond(stream: trio.SocketStream) -> None:
+            with suppress(trio.BrokenResourceError):
+                async for _ in stream:
+                    status = 200 if self.world.servers[server].state == "up" else 503
+                    await stream.send_all(b"HTTP/1.1 %d -\r\nContent-Length: 2\r\n\r\nok" % status)
+
+        hosts = (self.world.scenario.address(server), internal_address(server))
+        listeners = [one for host in hosts for one in await trio.open_tcp_listeners(80, host=host)]
+        with trio.CancelScope() as scope:
+            task_status.started(scope)
+            await trio.serve_listeners(respond, listeners)
+
+    # ------------------------------------------------------------------------------------ members
+
+    async def start(self, member: str) -> None:
+        program = str(Path(sys.executable).with_name("dnslb"))
+        await self._spawn(member, program, "--config", str(self.directory / f"{member}.toml"))
+        with trio.fail_after(START_S_MAX):
+            while self._processes[member].returncode is None:
+                with suppress(OSError):
+                    await self.request(member, "status")
+                    return
+                await trio.sleep(0.1)
+        raise Violation("crash", await trio.Path(self.directory / f"{member}.log").read_text())
+
+    async def stop(self, member: str, how: str) -> None:
+        process = self._processes[member]
+        (process.terminate if how == "term" else process.kill)()
+        await process.wait()
+
+    async def request(self, member: str, path: str, body: object = None) -> tuple[int, Any]:
+        async with await trio.open_unix_socket(self.directory / f"{member}.sock") as stream:
+            return await exchange(stream, path, body)
+
+
+def run(scenario: Scenario, log: Callable[[str], None] | None = None) -> None:
+    """Run a scenario, after `enter_own_network`. Raises `Violation`."""
+
+    async def main(directory: Path) -> Violation | None:
+        began = trio.current_time()
+        world = World(restricted(scenario), lambda: trio.current_time() - began)
+
+        def timed_log(line: str) -> None:
+            if log is not None:
+                log(f"{world.now():7.2f} {line}")
+
+        async with trio.open_nursery() as nursery:
+            try:
+                installation = Processes(world, directory, nursery)
+                await installation.start_named()
+                await Runner(world, installation, timed_log).run()
+            except Violation as violation:
+                return violation
+            finally:
+                nursery.cancel_scope.cancel()
+        return None
+
+    with tempfile.TemporaryDirectory() as name:
+        if (violation := trio.run(main, Path(name))) is not None:
+            logs = (path.read_text()[-3000:] for path in sorted(Path(name).glob("m?.log")))
+            raise Violation(violation.rule, "\n".join([violation.text, *logs]))
