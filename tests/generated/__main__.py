@@ -3,6 +3,7 @@
 python -m tests.generated 1-100          # a range of seeds
 python -m tests.generated -v 17          # one seed, with its steps, DNS changes and dnslb's log
 python -m tests.generated -v 'Scenario(...)'
+python -m tests.generated --real 1-3     # real processes and BIND, in a network namespace
 """
 
 from __future__ import annotations

@@ -172,7 +172,7 @@ class KubernetesApi:
                 objects[f"metadata.name={label}"] = {label: service}
             elif balancer.name.source == "nodes":
                 objects[f"pool={label}"] = {
-                    f"{label}-{entry.server}": _node(entry.server, entry.value, entry.is_cordoned)
+                    f"node-{entry.server}": _node(entry.server, entry.value, entry.is_cordoned)
                     for entry in balancer.listed
                 }
         if objects != self._versions[-1]:

@@ -281,7 +281,9 @@ class Oracle:
             if entry.priority and self.world.overrides.get(entry.value) != "force-up":
                 since = min(since, max(preferred_from, enough_from))
             bounds.forbidden[entry.value] = since
-            bounds.failed[entry.value] = max(self._failed_from(balancer, entry), enough_from)
+            # dnslb has no check for an address that is only in an unmanaged record.
+            if entry.is_listed or self._state(balancer).ownership == "managed":
+                bounds.failed[entry.value] = max(self._failed_from(balancer, entry), enough_from)
         bounds.forbidden[FALLBACK] = enough_from
         self._add_all_down_policy(balancer, bounds, max(unusable.values()))
         return bounds

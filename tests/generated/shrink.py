@@ -11,7 +11,7 @@ from tests.generated.scenario import Name, Scenario
 def shrink(scenario: Scenario, fails: Callable[[Scenario], bool], runs_max: int = 120) -> Scenario:
     """Try simpler scenarios, at most ``runs_max``, and return the simplest that still ``fails``."""
     tried = {scenario}
-    for simplify in (_fewer_names, _fewer_steps, _default_settings) * 2:
+    for simplify in (_fewer_names, _fewer_steps, _default_settings, _fewer_servers) * 2:
         position = 0
         while len(tried) <= runs_max and (candidates := list(simplify(scenario))[position:]):
             candidate = candidates[0]
@@ -38,6 +38,17 @@ def _fewer_steps(scenario: Scenario) -> Iterator[Scenario]:
     steps = scenario.steps
     for index in reversed(range(len(steps))):
         yield replace(scenario, steps=steps[:index] + steps[index + 1 :])
+
+
+def _fewer_servers(scenario: Scenario) -> Iterator[Scenario]:
+    """Keep only a few servers of each name, and those that a step mentions."""
+    used = {step.server for step in scenario.steps}
+    for count in (1, 2, 3):
+        names = tuple(
+            replace(name, servers=tuple(sorted({*name.servers[:count], *used & {*name.servers}})))
+            for name in scenario.names
+        )
+        yield replace(scenario, names=names)
 
 
 def _default_settings(scenario: Scenario) -> Iterator[Scenario]:
