@@ -21,6 +21,7 @@ from collections.abc import Iterator
 from tests.generated import processes, simulation
 from tests.generated.generator import generate
 from tests.generated.oracle import Violation
+from tests.generated.past_bugs import PAST_BUGS
 from tests.generated.scenario import Scenario, parse
 from tests.generated.shrink import shrink
 
@@ -40,6 +41,9 @@ CPU_S_MAX = 240
 def scenarios(text: str) -> Iterator[Scenario]:
     if text.lstrip().startswith("Scenario"):
         yield parse(text)
+        return
+    if text == "past-bugs":
+        yield from PAST_BUGS.values()
         return
     for part in text.split(","):
         first, _, last = part.partition("-")
@@ -73,7 +77,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
-    parser.add_argument("scenarios", help="seeds such as 1-100,250, or a printed scenario")
+    parser.add_argument(
+        "scenarios", help="seeds such as 1-100,250, a printed scenario, or past-bugs"
+    )
     parser.add_argument("-v", "--verbose", action="store_true", help="print what happens")
     parser.add_argument(
         "--shrink", type=int, default=3, metavar="N", help="shorten the first N failures"
@@ -95,7 +101,8 @@ def main() -> int:
         if (violation := attempt(scenario, verbose=options.verbose, real=options.real)) is None:
             continue
         failures += 1
-        print(f"seed {scenario.seed}: {violation}", flush=True)
+        titles = (title for title, one in PAST_BUGS.items() if one is scenario)
+        print(f"{next(titles, f'seed {scenario.seed}')}: {violation}", flush=True)
         if failures <= options.shrink and not (options.verbose or options.real):
             rule = violation.rule
             short = shrink(

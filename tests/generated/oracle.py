@@ -101,6 +101,9 @@ class Oracle:
         self.stopped = LONG_AGO
         self.trouble_until = LONG_AGO
         self.needs_handover = False
+        """Whether the leader may be cut off from the provider."""
+        self.handed_over = LONG_AGO
+        """When a cut last changed the leader, which restarts the time limits of the guarantee."""
         self._has_timed_out = False
         self._fault_began = NEVER
         self._refused_until = self._last_refusal = LONG_AGO
@@ -482,7 +485,11 @@ class Oracle:
             state.published_at = dict.fromkeys(balancer_values(balancer), now)
             return
         at_provider, at_secondary = self.served(name.fqdn)
-        watched_from = max(self._leads_from, balancer.added + SOURCE_LAG_S.get(name.source, 0) + 3)
+        watched_from = max(
+            self._leads_from,
+            self.handed_over + 10 + self._write_s,
+            balancer.added + SOURCE_LAG_S.get(name.source, 0) + 3,
+        )
         is_written = self.world.faults.outage == "reload"
         due: dict[str, float] = {}
         for value in (at_provider | at_secondary) & bounds.failed.keys():

@@ -61,6 +61,8 @@ class Runner:
         self.oracle = Oracle(world, installation.served, installation.patience_s)
         self.running: list[str] = []
         self._alerts_due = 0.0
+        self._term = 0
+        self._may_hand_over = False
         self._watch_closely_until = 0.0
         self._critical: list[Alert] = []
         self._violation: Violation | None = None
@@ -134,7 +136,13 @@ class Runner:
             oracle.expects_alert or (is_due and (is_calm or not self._alerts_due))
         ):
             self._alerts_due = now + ALERTS_EVERY_S
-            alerts = [one for status in await self._statuses() for one in status["attention"]]
+            statuses = await self._statuses()
+            term = max(status["term"] or 0 for status in statuses)
+            if term != self._term and self._may_hand_over:
+                oracle.handed_over = now
+                oracle.judge()
+            self._term = term
+            alerts = [one for status in statuses for one in status["attention"]]
             self._critical = [one for one in alerts if one["severity"] == "critical"]
             oracle.judge_alerts(alerts)
 
@@ -321,7 +329,7 @@ class Runner:
         await self._wait_until_ready()
         if (leader := await self._leader()) is not None:
             self.world.faults.cut, self.world.faults.cut_member = step.how, leader
-            self.oracle.needs_handover = True
+            self.oracle.needs_handover = self._may_hand_over = True
 
     async def _repair(self, step: Step) -> None:
         self.oracle.judge()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -17,7 +18,7 @@ from tests.generated.generator import generate
 from tests.generated.scenario import parse
 
 HERE = Path(__file__).parent
-DEFAULT_SEEDS, LONG_SEEDS = range(1, 41), range(0)
+DEFAULT_SEEDS, LONG_SEEDS = range(1, 61), range(61, 141)
 SEEDS_PER_TEST = 20
 
 
@@ -47,6 +48,19 @@ def require_pass(*arguments: str) -> None:
 @pytest.mark.parametrize("seeds", selected_seeds())
 def test_failed_address_leaves_dns_or_raises_a_critical_alert(seeds: str):
     require_pass(seeds, "--shrink=1")
+
+
+@pytest.mark.timeout(1200)
+def test_past_bugs_stay_fixed():
+    require_pass("past-bugs", "--shrink=0")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [3, 8, 13])
+def test_guarantee_holds_with_real_processes_sockets_and_bind(seed: int):
+    if os.getuid() != 0 or not all(map(shutil.which, ("named", "ip"))):
+        pytest.skip("needs root, named and ip")
+    require_pass("--real", str(seed))
 
 
 def test_printed_scenario_parses_to_the_same_scenario():

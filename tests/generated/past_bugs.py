@@ -1,0 +1,105 @@
+"""Shortened scenarios that failed before a bug was fixed.
+
+They keep covering these bugs when a change to the generator gives the seeds a new meaning.
+"""
+
+from __future__ import annotations
+
+from tests.generated.scenario import Name, Scenario, Step
+
+WWW = "www.example.org"
+START = Step("start")
+
+
+def fail(server: int, wait: float | None = None) -> Step:
+    return Step("fail", server, how="refused", wait=wait)
+
+
+def www(*servers: int, **settings: object) -> tuple[Name]:
+    return (Name("www", servers, **settings),)
+
+
+PAST_BUGS = {
+    "eleven names on one server are never checked": Scenario(
+        1, tuple(Name(f"n{number}", (1, 2), check="bare") for number in range(11)), (START, fail(2))
+    ),
+    "a new TTL stops the failover": Scenario(
+        1, www(1, 2, existing="same", existing_ttl=3600, ttl=60), (Step("start", wait=8), fail(2))
+    ),
+    "an empty source keeps a deleted node": Scenario(
+        1, www(1, 2, source="nodes", empty_source=True), (START, Step("replace", 2, WWW))
+    ),
+    "a failure before the first read needs approval": Scenario(
+        1, www(1, 2, existing="same"), (Step("start", wait=8), fail(2)), "cloudflare"
+    ),
+    "a new name publishes its standby first": Scenario(
+        1,
+        (*www(1, 2), Name("new", (3,), standby=(4,), later=True)),
+        (Step("start", wait=5), Step("grow")),
+        slow=(3,),
+    ),
+    "a new name publishes a drained address": Scenario(
+        1,
+        (*www(1, 2), Name("new", (1, 2), later=True)),
+        (START, Step("override", 2, WWW, "drain", 15), Step("grow")),
+    ),
+    "a refused addition blocks a withdrawal": Scenario(
+        1,
+        www(1, 2),
+        (START, Step("refuse", 3, WWW, wait=0), Step("replace", 0, WWW, "3", 15), fail(2)),
+        "cloudflare",
+    ),
+    "a refusal delays another name": Scenario(
+        1,
+        (*www(1, 2), Name("a", (4,)), Name("b", (4,))),
+        (
+            Step("refuse", 3, WWW, wait=0),
+            Step("start", wait=25),
+            Step("replace", 0, "a.example.org", "3", 0),
+            Step("replace", 0, "b.example.org", "3", 2),
+            fail(2),
+        ),
+        "cloudflare",
+    ),
+    "one denied request delays the failover": Scenario(
+        1, www(1, 2), (Step("start", wait=25), Step("glitch", how="deny"), fail(2)), "cloudflare"
+    ),
+    "a stale zone id stops the other zones": Scenario(
+        1, www(1, 2), (START, fail(2)), "route53", leftover="stale-id"
+    ),
+    "an undelegated subzone gets the records": Scenario(
+        1,
+        (Name("www.eu", (1, 2), existing="same"),),
+        (START, fail(2)),
+        "route53",
+        leftover="subzone",
+    ),
+    "a restart picks the member that is cut off": Scenario(
+        1,
+        www(1, 2, 3),
+        (
+            START,
+            Step("cut", how="down", wait=0),
+            fail(2),
+            Step("stop", target="leader", how="term", wait=0),
+            Step("start", wait=0),
+            fail(3),
+        ),
+        members=3,
+    ),
+    "updates hang on the leader": Scenario(
+        1, www(1, 2), (START, Step("cut", how="hang-writes", wait=0), fail(2)), members=3
+    ),
+    "planned transfers raise a critical alert": Scenario(
+        1, www(1, 2), (Step("start", wait=15), *[Step("transfer", wait=1)] * 6), members=3
+    ),
+    "not-ready outlives the failover": Scenario(
+        1, www(1, 2), (START, Step("break", how="deny"), fail(2, wait=30), Step("repair"))
+    ),
+    "an unmanaged record keeps a failed address without a critical alert": Scenario(
+        1, www(1, 2, existing="other"), (START, fail(2))
+    ),
+    "a change of the monitors during a CNAME lookup ends the daemon": Scenario(
+        38, www(1, 2, source="cname"), (Step("start", wait=0), Step("replace", 2, WWW, "3"))
+    ),
+}
