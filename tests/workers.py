@@ -26,6 +26,7 @@ LONGEST = (
     "tests/system/test_raft_",
     "tests/console/test_incidents",
     "tests/deploy/test_systemd",
+    "tests/generated/",
     "tests/sim/",
     "tests/decide/",
 )

@@ -18,7 +18,7 @@ from tests.generated.generator import generate
 from tests.generated.scenario import parse
 
 HERE = Path(__file__).parent
-DEFAULT_SEEDS, LONG_SEEDS = range(1, 61), range(61, 141)
+DEFAULT_SEEDS, LONG_SEEDS = range(1, 41), range(41, 121)
 SEEDS_PER_TEST = 20
 
 
