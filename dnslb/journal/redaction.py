@@ -55,9 +55,9 @@ def _endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
 
 
 def _monitor(monitor: Monitor) -> Monitor:
-    """Blank a monitor's password, header values and CA certificates. Its id does not change."""
+    """Blank a monitor's login, header values and CA certificates. Its id does not change."""
     if monitor.password is not None:
-        return replace(monitor, password=SourcedValue(monitor.password.source, ""))
+        return replace(monitor, user="", password=SourcedValue(monitor.password.source, ""))
     http = monitor.http
     if http is None:
         return monitor

@@ -110,7 +110,10 @@ class Monitor:
     role: Role | None = None
     """The replication role that a Redis server must have; None accepts any."""
     password: SourcedValue | None = None
-    """The password with which a Redis check logs in."""
+    """The password with which a Redis check logs in. Its ``source`` also identifies ``user``.
+
+    Without ``role``, it is not part of the id or fingerprint, because older releases ignore it.
+    """
     proxy_protocol: ProxyVersion = ""
     """The version of the PROXY protocol header that begins each of the check's connections."""
     cname: CnameCheck | None = None
@@ -244,8 +247,8 @@ class Monitor:
             fields["dead_codes"] = self.dead_codes
         if self.has_script:
             fields["script"] = (self.send, self.expect_text)
-        if self._redis_options:
-            fields["role"] = self._redis_options
+        if self.role is not None:
+            fields["role"] = (self.role, self.password)
         if self.proxy_protocol:
             fields["proxy_protocol"] = self.proxy_protocol
         if self.cname is not None:
@@ -312,12 +315,6 @@ class Monitor:
         return self.service or self.protocol
 
     @property
-    def _redis_options(self) -> tuple[object, ...]:
-        if self.role is None and self.password is None:
-            return ()
-        return (self.role, self.password, self.user) if self.user else (self.role, self.password)
-
-    @property
     def limit_s(self) -> float:
         """The time limit of a check whose connection the server has accepted."""
         return max(self.timeout_s, self.greeting_s)
@@ -360,7 +357,7 @@ class Monitor:
         http = () if self.http is None else (self.http,)
         dead = (self.dead_codes,) if self.dead_codes else ()
         script = (self.send, self.expect_text) if self.has_script else ()
-        role = (self._redis_options,) if self._redis_options else ()
+        role = () if self.role is None else ((self.role, self.password),)
         proxy = (self.proxy_protocol,) if self.proxy_protocol else ()
         cname = () if self.cname is None else (self.cname,)
         newer = (*held, *http, *dead, *script, *role, *proxy, *cname)

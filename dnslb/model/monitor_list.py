@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 
+from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.names import plain_name
@@ -121,16 +122,19 @@ class MonitorList:
         """The id of each monitor in messages between agents and members, unique within this list.
 
         A service check (such as MySQL) has the same `Monitor.id` as a plain TCP check of the same
-        port. If the list has both, the service's name is appended to the id of the service check,
-        and so is any greeting time.
+        port. If the list has both, the service's name is appended to the id of the service check.
+        Checks that older releases treat as one also get a digest of the settings that differ.
         """
-        counts = Counter(monitor.id for monitor in self.monitors)
-        return tuple(
-            f"{one.id}-{one.service}{one.greeting_s or ''}"
-            if one.service and counts[one.id] > 1
-            else one.id
-            for one in self.monitors
-        )
+        variants = Counter((one.id, one.service) for one in self.monitors)
+        services = Counter(id_ for id_, _ in variants)
+
+        def id_of(one: Monitor) -> str:
+            id_ = f"{one.id}-{one.service}" if one.service and services[one.id] > 1 else one.id
+            if (one.greeting_s or one.password) and variants[one.id, one.service] > 1:
+                return f"{id_}-{digest_of((one.greeting_s, one.password), 4).hex()}"
+            return id_
+
+        return tuple(map(id_of, self.monitors))
 
     @cached_property
     def index_by_id(self) -> dict[str, int]:

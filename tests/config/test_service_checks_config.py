@@ -145,3 +145,60 @@ def test_role_applies_to_discovered_targets_or_is_reported(loader: Loader) -> No
     assert checks == [(None, False), ("primary", True), (None, False)]
     (warning,) = find_config_warnings(lb, (), ())
     assert "no check verifies the role of 192.0.2.1 and 1 more" in warning.sentence
+
+
+REDIS_LOGIN = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "hunter2"\n'
+
+
+@pytest.mark.parametrize(
+    ("toml", "digest"),
+    [
+        (REDIS_LOGIN, "71f8a70b56127caa"),
+        ('endpoints-from = "/a.json"\nrole = "primary"', "e6d0191206204fc7"),
+        (
+            (
+                'endpoints-from = "srv://_redis._tcp.example.org"\nrole = "replica"\n'
+                'password = "hunter2"'
+            ),
+            "d57d59e22748af9d",
+        ),
+        (
+            (
+                'endpoints = ["redis://db1.example.org"]\n'
+                'endpoints-from = "k8s://nodes?check=tcp:6379"\nrole = "primary"'
+            ),
+            "7d0b704137d5da4f",
+        ),
+    ],
+)
+def test_settings_that_the_previous_release_ignored_keep_its_digest(
+    loader: Loader, toml: str, digest: str
+) -> None:
+    assert loader.load(LB + toml).digest == digest
+
+
+def test_monitor_ids_match_those_of_the_previous_release(loader: Loader) -> None:
+    assert wire(loader, REDIS_LOGIN).monitors.ids == ("8037ba3795ed",)
+    other = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:25"]'
+    both = wire(loader, f'endpoints = ["smtp://192.0.2.1"]\n{other}')
+    assert both.monitors.ids == ("7a79e35d6f05-smtp", "7a79e35d6f05")
+
+
+def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(loader: Loader) -> None:
+    others = '[lb."b.example.org"]\nendpoints = ["redis://192.0.2.1"]\n[lb."c.example.org"]\n'
+    monitors = wire(loader, REDIS_LOGIN + others + REDIS_LOGIN.replace('"me"', '"you"')).monitors
+    assert len(set(monitors.ids)) == 3
+    assert redact_monitors(monitors).ids == monitors.ids
+
+
+def test_older_agents_get_no_password_without_a_role(loader: Loader) -> None:
+    """They would reject the entry, and so stop voting on an endpoint that they used to check."""
+    (entry,) = json.loads(wire(loader, REDIS_LOGIN).rich_body)
+    assert (entry["url"], "password" in entry) == ("tcp://192.0.2.1:6379", False)
+
+
+def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: Loader) -> None:
+    config = loader.load(LB + REDIS_LOGIN.replace('"me"', '"env:U"'), environ={"U": "tenant7"})
+    monitors = MonitorList.of(config.loadbalancers)
+    assert monitors.monitors[0].user == "tenant7"
+    assert b"tenant7" not in msgspec.json.encode(redact_monitors(monitors))

@@ -90,6 +90,8 @@ EXEMPT: dict[str, dict[str, str]] = {
     "id": {
         "Monitor.service": "0.3.0 reads redis:// as tcp://, and its members must keep their vote",
         "Monitor.greeting_s": "it is set by default, and older members must keep their vote",
+        "Monitor.password": "older members ignore it without a role, and must keep their vote",
+        "Monitor.user": "the source of the password identifies it",
         "Endpoint.priority": "overrides name an endpoint by id and must survive a reload",
         "Endpoint.site": "overrides name an endpoint by id and must survive a reload",
         "Policy": "a policy has no id",
@@ -97,6 +99,8 @@ EXEMPT: dict[str, dict[str, str]] = {
     "fingerprint": {
         "Monitor.service": "0.3.0 reads redis:// as tcp://, and must compute the same digest",
         "Monitor.greeting_s": "it is set by default, and older members must compute the digest",
+        "Monitor.password": "older members ignore it without a role, and must compute the digest",
+        "Monitor.user": "the source of the password identifies it",
         "Monitor.hold": "released versions leave it out; it is in the monitor's id",
         "Policy.returns_at_once": "true for configurations of 0.2.0, which does not hash it",
         "Policy.keeps_ttl": "true for configurations of 0.2.0, which does not hash it",

@@ -162,7 +162,8 @@ class RichMonitor(msgspec.Struct, frozen=True):
     password: str | msgspec.UnsetType = msgspec.UNSET
     connection: WireConnection | msgspec.UnsetType = msgspec.UNSET
     cname: WireCname | msgspec.UnsetType = msgspec.UNSET
-    user: str | msgspec.UnsetType = msgspec.UNSET
+    login: tuple[str, str] | msgspec.UnsetType = msgspec.UNSET
+    """The Redis user and password. Older agents read ``password``, but only with ``role``."""
     greeting: float | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -466,6 +467,7 @@ def _to_rich(
     if (has_certificate := monitor.client_certificate is not None) or monitor.proxy_protocol:
         connection = WireConnection(monitor.url, monitor.proxy_protocol, has_certificate)
     cname = monitor.cname and WireCname(monitor.url, monitor.cname.name, monitor.cname.target)
+    password = monitor.password and monitor.password.value
     return RichMonitor(
         id=id_,
         url=monitor.url if is_basic and not (connection or cname) else msgspec.UNSET,
@@ -474,8 +476,8 @@ def _to_rich(
         connection=connection or msgspec.UNSET,
         service=monitor.service or msgspec.UNSET,
         role=monitor.role or msgspec.UNSET,
-        password=msgspec.UNSET if monitor.password is None else monitor.password.value,
-        user=monitor.user or msgspec.UNSET,
+        password=password if password and monitor.role else msgspec.UNSET,
+        login=(monitor.user, password) if password else msgspec.UNSET,
         greeting=monitor.greeting_s or msgspec.UNSET,
         script=(monitor.send, monitor.expect_text) if monitor.has_script else msgspec.UNSET,
         http=msgspec.UNSET if http is None else http,
@@ -552,6 +554,7 @@ def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> Fetche
 def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
     url = item.url if http is None and not (item.script or item.role) else item.check
     send, expect_text = item.script or ("", "")
+    user, password = item.login or ("", item.password or "")
     proxy_protocol: ProxyVersion = ""
     if (connection := item.connection) is not msgspec.UNSET:
         url, proxy_protocol = connection.url, connection.proxy_protocol
@@ -574,8 +577,8 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
         http=http,
         service=service_named(item.service or ""),  # an unknown service gets a plain TCP check
         role=item.role or None,
-        password=SourcedValue("", item.password) if item.password else None,
-        user=item.user or "",
+        password=SourcedValue("", password) if password else None,
+        user=user,
         greeting_s=item.greeting or 0.0,
         send=send,
         expect_text=expect_text,
