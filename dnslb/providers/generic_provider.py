@@ -262,7 +262,7 @@ class MarkerWrite:
         self.token = token
         # The names that the previous marker listed; set by `edits`.
         self.listed: tuple[str, ...] = ()
-        self._how = how
+        self.how = how
         try:
             self._text = marker.format_marker(token, zone, how.names)
         except InvalidValue as error:
@@ -273,7 +273,7 @@ class MarkerWrite:
     def edits(self, view: ZoneSnapshot) -> Sequence[RRsetEdit]:
         self.listed = marker.listed_names(self.zone, view.marker_texts)
         held = view.token
-        marker.check_can_acquire(self.zone, held, self.token, self._how, self.listed)
+        marker.check_can_acquire(self.zone, held, self.token, self.how, self.listed)
         if held == self.token and len(view.marker_texts) == 1:
             return ()
         return (view.edit(view.marker, MARKER_TTL_S, (self._text,)),)

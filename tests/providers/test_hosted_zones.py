@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.errors import ProviderRefusal
+from dnslb.model.lease import Takeover
 from dnslb.model.records import RRsetKey
 from dnslb.providers import marker
 from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, rrset, write
@@ -85,6 +86,17 @@ async def test_name_stays_in_the_zone_whose_marker_lists_it_as_ours(
     text = marker.format_marker(TOKEN._replace(owner_id=owner_id), EU, (NAME,))
     add(bench, ids[EU], f"_dnslb.{EU}", "TXT", f'"{text}"')
     assert await bench.provider.find_zone(NAME) == expected
+
+
+async def test_name_stays_in_its_zone_if_the_first_claim_after_a_restart_is_denied(
+    bench: Route53Bench,
+) -> None:
+    nested(bench, "private", ZONE)
+    denied = error(403, "AccessDenied", "not authorized")
+    bench.aws.faults.append(Fault("GET", f"{bench.zone_id}/rrset", denied, float("inf")))
+    with pytest.raises(ProviderRefusal):
+        await bench.provider.fence.take(ZONE, TOKEN, Takeover(names=(NAME,)))
+    assert await bench.provider.find_zone(NAME) == ZONE
 
 
 async def test_parent_that_may_not_be_read_is_not_taken_for_a_missing_delegation(

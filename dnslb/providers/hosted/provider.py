@@ -105,9 +105,12 @@ class HostedProvider(ServiceProvider):
         After claiming a zone, also test whether the service accepts a batch that is conditional on
         the marker.
         """
-        await super().write(write)
         if not isinstance(write, MarkerWrite):
+            await super().write(write)
             return
+        # After a restart, the claim is the first sign of where the stored state has these names.
+        self._chooser.note_managed(write.zone, write.how.names)
+        await super().write(write)
         known = self.hosted.zone(write.zone)
         known.accepts_condition = None
         contents, _ = await known.reader.read_some({marker_name(write.zone)}, ())
