@@ -40,8 +40,13 @@ def _certain_effects(status: Status, dead: messages.DeadInDns) -> Iterator[str]:
     views = status.loadbalancers
     if down := [name for name, view in views.items() if view.state == "down"]:
         yield f"{_names(down, 'has', 'have')} no healthy server in DNS"
-    if partly := [one for one in dead["of"] if views[one["name"]].state != "down"]:
-        name, addresses = partly[0]["name"], partly[0]["addresses"]
+    partly = [(o["name"], o["addresses"]) for o in dead["of"] if views[o["name"]].state != "down"]
+    if not dead["names"]:
+        # Only the watchdog counts addresses that were removed or have never passed their check.
+        rows = (row for row in status.attention if row.subject in views)
+        partly = [(r.subject, [*r.facts.failed]) for r in rows if r.facts and r.facts.failed]
+    if partly:
+        name, addresses = partly[0]
         what = "address" if len(addresses) == 1 else "addresses"
         text = f"some clients of {name} get the failed {what} {join_limited(addresses, _SHOWN_MAX)}"
         more = dead["names"] - len(dead["of"]) + len(partly) - 1
@@ -89,7 +94,8 @@ def _doubts_about_records(status: Status) -> Iterator[str]:
     for view in views:
         unwanted = view.published != view.desired and {*(view.published or ())} - {*view.desired}
         if unwanted and (other := unwanted.difference(e.endpoint.address for e in view.endpoints)):
-            yield f"{view.name} points to {join_limited([min(other)])}, which is not health-checked"
+            address = join_limited([min(other)])
+            yield f"{view.name} points to {address}, which is not one of its endpoints"
     if unread := sum(view.published is None for view in views):
         yield f"the records of {plural(unread, 'name')} have not been read"
 

@@ -49,7 +49,8 @@ class BlockedFailoverAlerts:
         else:
             why, step, facts = self._describe_state(blocked, zone), f"dnslbctl why {name}", NO_FACTS
         sentence = f"{_describe_problem(blocked)}: {why}"
-        facts = facts._replace(causes=tuple(causes))
+        failed = () if blocked.stage == "unknown" else blocked.addresses
+        facts = facts._replace(causes=tuple(causes), failed=failed)
         return StatusAlert.new("critical", Kind.FAILOVER_BLOCKED, name, sentence, step, facts)
 
     def _obstacles(

@@ -74,6 +74,8 @@ class AlertFacts(NamedTuple):
     """For the subject `MORE`, the number of alerts that it stands for."""
     causes: tuple[tuple[str, str], ...] = ()
     """The kind and subject of each alert that would explain this one; "" matches any subject."""
+    failed: tuple[str, ...] = ()
+    """For a blocked failover, the failed addresses that clients still get."""
 
 
 NO_FACTS = AlertFacts()

@@ -12,11 +12,12 @@ from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.incidents import IncidentLog, problems_in
 from dnslb.decide.alerts.root_causes import link_to_root_causes
-from dnslb.decide.events_and_actions import PublicationChecked
+from dnslb.decide.events_and_actions import PublicationChecked, SettingsChanged
 from dnslb.decide.explanations import RCODE_KEY_REFUSED
 from dnslb.model.records import Failure, ServerLag, VerificationReport
 from dnslbctl.output import Terminal
 from dnslbctl.pages.alerts import alerts_page, root_cause_alerts
+from tests.decide.visitors import REFUSED, report, visited
 from tests.decide.world import World, balancer, check_commands, settings
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
@@ -140,6 +141,26 @@ def test_impact_follows_what_clients_get():
     }
     world.vote_all("down")
     assert f"{WWW} has no healthy server" in impact(world)["sentence"]
+
+
+def test_impact_includes_a_published_address_that_never_passed_its_check():
+    world = World(settings(visited(A, B)))
+    world.publish(WWW, A, B)
+    world.start()
+    for _ in range(7):
+        report(world, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
+        world.wait(5, keep_fresh=False)
+    assert impact(world)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
+
+
+def test_impact_includes_a_failed_address_that_is_no_longer_configured():
+    world = healthy()
+    world.slow = True
+    world.feed(SettingsChanged(settings(balancer(WWW, B))))
+    assert impact(world)["sentence"].endswith(f"{A}, which is not one of its endpoints")
+    world.vote_all({A: "down"})
+    world.wait(31)
+    assert impact(world)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
 
 
 def test_without_a_majority_the_impact_says_what_the_remaining_agent_sees():
