@@ -87,7 +87,7 @@ def test_cursor_stays_on_same_line_when_its_row_is_removed(daemon: Daemon) -> No
         daemon.shown.show(replace(CROWD, loadbalancers=lbs))
         await hands.until(lambda: len(rows(hands).keys) == 17)
         await hands.settle()
-        assert "203.0.113.12:25" in marked(hands)
+        assert " 203.0.113.12 " in marked(hands)
         daemon.shown.show(replace(CROWD, loadbalancers={}))
         await hands.until_shown("no endpoints")
         assert rows(hands).key is None
@@ -141,7 +141,7 @@ def test_mouse_clicks_select_tabs_and_rows(daemon: Daemon) -> None:
         assert hands.console.active == "endpoints"
         await hands.pilot.click("#endpoints", offset=(5, 3))
         await hands.settle()
-        assert "198.51.100.11:443" in marked(hands)
+        assert " 198.51.100.11 " in marked(hands)
         await hands.pilot.click("#endpoints", offset=(5, 0))
         await hands.until_shown("endpoint▾", "by name")
         await hands.pilot.click("#endpoints", offset=(5, 3), times=2)

@@ -92,8 +92,8 @@ def as_json(daemon: Daemon, *words: str) -> Any:
 def test_read_only_commands_print_the_daemon_state(daemon: Daemon) -> None:
     assert "ACTION REQUIRED" in done(daemon, "status")
     assert "here (here)" in done(daemon, "members")
-    assert done(daemon, "endpoints").count("tcp://") == 3
-    assert done(daemon, "--lb", "api.example.org", "endpoints").count("tcp://") == 1
+    assert done(daemon, "endpoints").count("  192.0.2.") == 3
+    assert done(daemon, "--lb", "api.example.org", "endpoints").count("  192.0.2.") == 1
     assert "c0ffee01" in done(daemon, "changes")
     assert "old" not in done(daemon, "changes")
     assert "old" in done(daemon, "changes", "--all")
@@ -198,8 +198,8 @@ def test_a_command_that_waits_is_repeated_when_the_leader_changes(daemon: Daemon
 def test_all_matching_endpoints_are_listed_before_the_command_runs(daemon: Daemon) -> None:
     assert done(daemon, "drain", "192.0.2.1", "--reason", "r").splitlines() == [
         "192.0.2.1 matches 2 endpoints:",
-        "  www.example.org  tcp://192.0.2.1:80",
-        "  api.example.org  tcp://192.0.2.1:80",
+        "  www.example.org  192.0.2.1",
+        "  api.example.org  192.0.2.1",
         "done",
     ]
 
