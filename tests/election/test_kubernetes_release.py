@@ -77,6 +77,13 @@ def test_holder_distrusts_a_new_version_of_its_renewal_only_after_its_tenure(
         assert until(one, seconds) == at(seconds + TIMING.duration_s).boot
 
 
+def test_holder_keeps_trying_to_renew_while_frequent_edits_outlast_its_tenure() -> None:
+    one = held()
+    for seconds in range(3, 30):
+        one.on_read(answered(one, write_of(one), seconds), at(seconds))
+    write(one, 30, "renew")
+
+
 async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(
     named: StartNamed,
 ) -> None:

@@ -338,6 +338,8 @@ class LeaseElection:
         """
         if self._holding is None or at < self._holding.good_until or record is None:
             return False
+        if at - self.changed_at < self.timing.deadline_s:
+            return False  # Each new version restarts the candidates' wait, so none has acquired it.
         is_same_renewal = self.record is not None and record.renewed == self.record.renewed
         return is_same_renewal and version_of(found) != version_of(self._object)
 
