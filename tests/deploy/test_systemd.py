@@ -44,9 +44,13 @@ agents = ["ams-1"]
 healthd-listen = "127.0.0.1:8443"
 
 [lb."www.example.org"]
-endpoints = [{ monitor = "http://127.0.0.1:8080/healthz", address = "192.0.2.1" }]
+endpoints = [
+  { monitor = "http://127.0.0.1:8080/healthz", address = "192.0.2.1" },
+  { monitor = "ssh://127.0.0.1:2222", address = "192.0.2.1" },
+]
 up-after = 0
 END
+systemd-run systemd-socket-activate -l 127.0.0.1:2222 --inetd -a sh -c 'echo SSH-2.0-x; cat'
 """
 
 
@@ -155,6 +159,8 @@ def test_systemd_guide_runs_zone_files_and_an_agent_on_one_host(boot: Boot, tmp_
     host.run("systemctl daemon-reload && systemctl start dnslb dnslb-agent")
     zone = host.files / "var/lib/bind/dnslb/example.org.zone"
     wait(lambda: "192.0.2.1" in zone.read_text())
+    # The agent can write its state directory from within the sandbox.
+    wait(lambda: "2222" in host.run("cat /var/lib/dnslb-agent/spoken-protocols.json || true"))
 
     host.run("usermod -aG dnslb kim")
     host.run("setpriv --reuid=kim --regid=kim --init-groups dnslbctl status")
