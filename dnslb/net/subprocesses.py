@@ -73,8 +73,8 @@ async def capture_command(
 ) -> CapturedOutput:
     """Run a command without input, and return its output.
 
-    Its process group is killed on timeout, on cancellation, and once it has printed more than
-    ``bytes_max`` bytes. Raises `OSError` if it cannot be started.
+    Its process group is killed on failure, timeout or cancellation, and once it has printed more
+    than ``bytes_max`` bytes. Raises `OSError` if it cannot be started.
     """
     await trio.lowlevel.checkpoint()  # The start is shielded, so do not begin it when cancelled.
     pipe = subprocess.PIPE
@@ -92,7 +92,7 @@ async def capture_command(
                 code = await process.wait()
             nursery.cancel_scope.relative_deadline = STDERR_GRACE_S
     finally:
-        if code is None:
+        if code != 0:
             await _kill(process)
         with trio.CancelScope(shield=True):
             await process.stdout.aclose()
@@ -127,7 +127,8 @@ async def _start(
 
 
 async def _kill(process: trio.Process) -> None:
-    with suppress(ProcessLookupError):  # All processes of the group have already exited.
+    # All processes of the group may have exited, or may run as another user.
+    with suppress(ProcessLookupError, PermissionError):
         os.killpg(process.pid, signal.SIGKILL)
     with trio.move_on_after(KILLED_S_MAX, shield=True):
         await process.wait()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -157,6 +158,24 @@ async def test_cancellation_kills_the_command_and_its_children(tmp_path: Path) -
             assert await stream.receive_some() == b"started\n"
             nursery.cancel_scope.cancel()
         assert await stream.receive_some() == b""
+
+
+async def test_failed_command_leaves_no_child_that_could_write_later(tmp_path: Path) -> None:
+    os.mkfifo(fifo := tmp_path / "fifo")
+    async with trio.lowlevel.FdStream(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)) as stream:
+        script = f"exec 3>{fifo}; (sleep 3; echo late >&3) >&- 2>&- & exit 1"
+        assert (await DnsCommand(shell(script)).run(["set"])).code == 1
+        assert await stream.receive_some() == b""
+
+
+async def test_command_that_cannot_be_killed_is_not_reported_as_never_started(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """That happens to a command that changes its user, as ``sudo`` does."""
+    monkeypatch.setattr(command_module, "CALL_S_MAX", 0.01)
+    monkeypatch.setattr(os, "killpg", Mock(side_effect=PermissionError(1, "not permitted")))
+    with pytest.raises(ProviderTemporary, match=r"did not finish within 0\.01 s$"):
+        await running("sleep 0.5; exit 1").read(ZONE, ONLY_WWW)
 
 
 # ---------------------------------------------------------------------- environment and secrets

@@ -68,9 +68,9 @@ class DnsCommand:
     def failure(self, kind: type[ProviderError], call: str, ended: CapturedOutput) -> ProviderError:
         """Return the error for a ``call`` that did not exit with 0, with its last error output."""
         if len(ended.stdout) > OUTPUT_BYTES_MAX:
-            how = f"printed more than {OUTPUT_BYTES_MAX >> 20} MiB and was killed"
+            how = f"printed more than {OUTPUT_BYTES_MAX >> 20} MiB"
         elif ended.code is None:
-            how = f"did not finish within {CALL_S_MAX:g} s and was killed"
+            how = f"did not finish within {CALL_S_MAX:g} s"
         elif ended.code < 0:
             how = f"was killed by signal {-ended.code}"
         else:
