@@ -132,6 +132,10 @@ def postgres_error(code: str, message: str) -> bytes:
     return b"E" + (len(body) + 4).to_bytes(4) + body
 
 
+CACHED = "server login has been failing, cached error:"
+"""How recent versions of PgBouncer repeat the error of their own last login."""
+
+
 def mysql_error(code: int, message: str, number: int = 0) -> bytes:
     body = b"\xff" + code.to_bytes(2, "little") + message.encode()
     return len(body).to_bytes(3, "little") + bytes([number]) + body
@@ -150,6 +154,9 @@ def mysql_error(code: int, message: str, number: int = 0) -> bytes:
         ("postgres", postgres_error("53300", "sorry, too many clients already"), "too many"),
         ("postgres", postgres_error("08P01", "no such user"), "success"),
         ("postgres", postgres_error("08P01", "server login has been failing, try"), "failing"),
+        ("postgres", postgres_error("08P01", f"{CACHED} connect failed"), "connect failed"),
+        ("postgres", postgres_error("08P01", f"{CACHED} no pg_hba.conf entry"), "despite the"),
+        ("postgres", postgres_error("08P01", f'{CACHED} database "postgres" does'), "despite the"),
         ("postgres", postgres_error("08P01", "odd"), 'despite the error "08P01 odd"'),
         ("mysql", mysql_error(1130, "Host is not allowed"), "success"),
         ("mysql", mysql_error(1040, "Too many"), "1040, too many connections"),

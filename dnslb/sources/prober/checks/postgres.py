@@ -24,6 +24,9 @@ _CANNOT_SERVE = re.compile(
     rb"|08P01 .*(server login has been failing|cannot connect to server|server conn crashed"
     rb"|no more connections allowed|query_wait_timeout|server down|shutting down)"
 )
+# With auth_user, PgBouncer looks up the user in the database that the check names. If only that
+# database is closed to it, clients of the others are served. Older versions do not give the cause.
+_NO_ACCESS_TO_DATABASE = re.compile(rb'08P01 .*cached error: .*(pg_hba\.conf|database "postgres")')
 _LOGIN_REFUSED = re.compile(
     # Invalid authorization, an unknown database, and a missing privilege.
     rb"28|3D000|42501"
@@ -42,7 +45,7 @@ async def exchange(connection: Connection) -> Reply:
 def _result_of_error(body: bytes) -> CheckResult:
     fields = {field[:1]: field[1:] for field in body.split(b"\0")}
     error = b"%b %b" % (fields.get(b"C", b""), fields.get(b"M", b""))
-    if _CANNOT_SERVE.match(error):
+    if _CANNOT_SERVE.match(error) and not _NO_ACCESS_TO_DATABASE.match(error):
         return failed(f"PostgreSQL responded with the error {quoted(error)}")
     return SUCCESS if _LOGIN_REFUSED.match(error) else passes_despite(quoted(error))
 
