@@ -21,13 +21,13 @@ Mail servers delay it on purpose to catch spam bots, Postfix's postscreen by 6 s
 POSTGRES_POOLER = (
     "a connection pooler such as PgBouncer handles the login on PostgreSQL's behalf, "
     "so the address can stay in DNS while PostgreSQL is down. To detect that, use an exec "
-    "check that logs in and runs a query, or the Patroni recipe in docs/guides/recipes.md"
+    "check that logs in and runs a query; see the example in docs/guides/recipes.md"
 )
 """What ``dnslb init`` and ``dnslb check`` print about a ``postgres`` check of a pooler."""
 MYSQL_ACCOUNT = (
     "if the check has no account, create one without password or privileges: CREATE USER "
     "dnslb@'AGENT_ADDRESS'. If it has one, the server may require TLS, which only an exec check "
-    "can use"
+    "can use; see the example in docs/guides/recipes.md"
 )
 """The advice for a refused MySQL login. MariaDB returns the same error for both causes."""
 

@@ -18,7 +18,12 @@ from tests.tidy import ROOT
 
 PAGE = (ROOT / "docs/guides/recipes.md").read_text()
 RECIPES = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
-OF_THIS_MACHINE = ("no provider is configured", "grpc_health_probe", "is world-readable")
+OF_THIS_MACHINE = (
+    "no provider is configured",
+    "grpc_health_probe",
+    "/usr/bin/",
+    "is world-readable",
+)
 """Warnings about what the page does not show, or what is not installed here."""
 
 
