@@ -62,6 +62,13 @@ def test_application_is_claimed_only_on_positive_evidence(found, is_confirmed):
     assert "watch dnslbctl status" in report
 
 
+@pytest.mark.parametrize("status", [204, 404, 405])
+def test_report_explains_an_error_status_in_response_to_options(status):
+    options = Evidence("OPTIONS", "/", ClientResponse(status, {}, b""))
+    report = describe_application_check(ApplicationCheck(options=options))
+    assert (f"(returns {status}; this status counts as healthy)" in report) == (status != 204)
+
+
 def test_unchecked_upstream_is_named():
     found = ApplicationCheck(options=evidence("OPTIONS", {}), routes={"/": "a", "/api": "b"})
     assert "forwards /api, which dnslb does not check" in describe_application_check(found)

@@ -112,4 +112,6 @@ def _describe_failed_search(found: ApplicationCheck) -> str:
 def _exchange(evidence: Evidence) -> str:
     media_type = evidence.response.headers.get("content-type", "").partition(";")[0].strip()
     shown = f", {media_type[:40]}" if media_type and media_type.isprintable() else ""
+    if evidence.method == "OPTIONS" and evidence.response.status >= 400:
+        shown += "; this status counts as healthy"
     return f"{evidence.method} {evidence.path} (returns {evidence.response.status}{shown})"
