@@ -314,8 +314,8 @@ class CommandActions(App[None]):
                 return "this endpoint has no override to clear"
             if node := row.override.get("node"):
                 return (
-                    "this endpoint is drained because its Kubernetes node is cordoned; run "
-                    f"kubectl uncordon {sanitize(node)}"
+                    "this endpoint is drained because its Kubernetes node is cordoned or being "
+                    f"removed; to end a cordon, run kubectl uncordon {sanitize(node)}"
                 )
             return active_overrides.clear_form(key, row.override, self.picture)
 

@@ -262,7 +262,10 @@ def _endpoint(
         expiry = format_expiry(override["expires_at"], at) if override["expires_at"] else ""
         said = f"The {override['kind']} {expiry or 'has no expiry'}; to end it now: dnslbctl {ends}"
         if node := override.get("node"):
-            said = f"Drained while the node is cordoned; to undo: kubectl uncordon {sanitize(node)}"
+            said = (
+                f"Drained by Kubernetes; to undo: kubectl uncordon {sanitize(node)}, unless the "
+                "node is being removed"
+            )
         lines += [terminal.paint(line, "warn") for line in paragraph(said, terminal, 2)]
     opinions = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
     if not in_past and len(opinions) == 1 and next(iter(opinions))[1] in endpoint["reason"]:

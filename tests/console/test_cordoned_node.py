@@ -27,6 +27,7 @@ def test_console_names_the_cordon_and_points_to_kubectl(daemon: Daemon) -> None:
         await hands.until_shown("drained by Kubernetes, until uncordoned", "edge-1 is cordoned")
         await hands.press("c")
         await hands.until(lambda: any("kubectl uncordon edge-1" in one for one in hands.told))
+        assert any("being removed" in one for one in hands.told)
 
     drive(daemon.path, hand, size=(200, 50))
     assert daemon.shown.commands == []

@@ -97,7 +97,7 @@ def _describe_overridden(view: LoadBalancerView, settings: Settings) -> tuple[st
         f"dnslbctl clear {to_subject(override.site) if override.site else address} --lb {name}"
     )
     if isinstance(override, Cordon):
-        command = f"kubectl uncordon {override.node}"
+        command = f"kubectl uncordon {override.node}, unless that node is being removed"
     return note, f"if it can serve clients, run {command}"
 
 
