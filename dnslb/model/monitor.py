@@ -119,7 +119,10 @@ class Monitor:
     cname: CnameCheck | None = None
     """The CNAME whose target this monitor checks; None if an address is published."""
     user: str = ""
-    """The ACL user as whom a Redis check logs in; "" for the default user."""
+    """The ACL user as whom a Redis check logs in; "" for the default user.
+
+    In the journal, it has the source of the login instead, and ``password`` may be None.
+    """
     greeting_s: float = 0.0
     """How long the check may take once it is connected, if that is longer than ``timeout_s``.
 
@@ -201,10 +204,8 @@ class Monitor:
             )
         if self.role is not None and (self.service != "redis" or self.role not in ROLES):
             raise InvalidValue(f"{self.kind} checks cannot require the role {self.role!r}")
-        if (self.password is not None and self.service != "redis") or (
-            self.user and self.password is None
-        ):
-            raise InvalidValue("a login requires a Redis check with a password")
+        if (self.user or self.password) and self.service != "redis":
+            raise InvalidValue("a login requires a Redis check")
         if self.proxy_protocol and (
             self.protocol not in TCP_PROTOCOLS or self.proxy_protocol not in get_args(ProxyVersion)
         ):

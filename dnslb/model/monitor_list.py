@@ -130,8 +130,9 @@ class MonitorList:
 
         def id_of(one: Monitor) -> str:
             id_ = f"{one.id}-{one.service}" if one.service and services[one.id] > 1 else one.id
-            if (one.greeting_s or one.password) and variants[one.id, one.service] > 1:
-                return f"{id_}-{digest_of((one.greeting_s, one.password), 4).hex()}"
+            login = one.password.source if one.password else one.user
+            if (one.greeting_s or login) and variants[one.id, one.service] > 1:
+                return f"{id_}-{digest_of((one.greeting_s, login), 4).hex()}"
             return id_
 
         return tuple(map(id_of, self.monitors))

@@ -202,3 +202,9 @@ def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: Loader
     monitors = MonitorList.of(config.loadbalancers)
     assert monitors.monitors[0].user == "tenant7"
     assert b"tenant7" not in msgspec.json.encode(redact_monitors(monitors))
+
+
+def test_journal_has_no_password_field_without_a_role(loader: Loader) -> None:
+    """After a rollback, the previous release would reject the monitor, and so the settings."""
+    (monitor,) = redact_monitors(wire(loader, REDIS_LOGIN).monitors).monitors
+    assert monitor.password is None
