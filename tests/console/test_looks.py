@@ -51,7 +51,7 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
 
     async def hand(hands: Hands) -> None:
         told = "flapping    192.0.2.13 in www.example.org"
-        await hands.until_shown("impact      none: no failed address is in DNS", told)
+        await hands.until_shown("impact      none known: no failed address is in DNS", told)
 
     drive(daemon.path, hand)
 
@@ -65,7 +65,7 @@ def test_withdrawn_address_is_said_to_be_cached_until_its_ttl_has_passed(daemon:
     async def hand(hands: Hands) -> None:
         await hands.until_shown("impact      resolvers may still return 192.0.2.2")
         daemon.shown.show(picture(www, changes=(expired,)))
-        await hands.until_shown("impact      none: no failed address is in DNS")
+        await hands.until_shown("impact      none known: no failed address is in DNS")
 
     drive(daemon.path, hand)
 

@@ -14,18 +14,17 @@ from dnslb.control.watch import snapshot_chunks
 from dnslb.model.cluster import ClusterView
 from dnslb.model.operator_commands import Override
 from dnslb.model.status import StatusAlert
-from dnslbctl.console import details
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
 from dnslbctl.console.rows import REPAIR, RowFormatter
 from dnslbctl.output import Terminal
 from dnslbctl.viewmodel import ViewModel
 from tests.console.driving import Hands, drive, driven
-from tests.console.stage import CROWD, DRAINED, RAFT, info
+from tests.console.stage import CROWD, RAFT, info
 from tests.console.test_viewmodel import parsed
 from tests.console.wire import Wire
 from tests.control.test_watch import sight
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import NOW, WALL, ep, lb, picture, row
+from tests.doubles.operations import NOW, WALL, ep, lb, row
 
 LEADERLESS = replace(
     RAFT,
@@ -279,20 +278,3 @@ def test_the_drain_of_a_site_is_prolonged_from_its_row(daemon: Daemon) -> None:
         assert "site fra" in hands.text
 
     drive(daemon.path, hand)
-
-
-def test_outage_suggests_clearing_drains_of_healthy_endpoints() -> None:
-    name, url = "img.example.org", "http://203.0.113.13:80"
-    outage = row("critical", "outage", "203.0.113.12")._replace(sentence=f"{name} is down")
-    dead = ep("http://203.0.113.12:80", "down")
-    for site, order in (("", DRAINED), ("fra", replace(DRAINED, endpoint="site:fra"))):
-        drained = ep(url, override=order, counts_as="drained", published=False)
-        view = lb(name, dead, drained, state="down")
-        found = ViewModel()
-        status = picture(view, attention=(outage,))
-        found.apply(parsed(b"".join(snapshot_chunks(1, sight(status)))))
-        rows = RowFormatter(found, Terminal(width=80, colour=True, unicode=True))
-        lines = details.alert_details(rows, ("outage", "203.0.113.12"))
-        said = "".join(text for line in lines for text, _ in line)
-        assert "withdrawn by an override: 1 endpoint of img.example.org" in said
-        assert f"dnslbctl --lb {name} clear {'site:fra' if site else url}" in said

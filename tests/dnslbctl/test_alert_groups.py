@@ -18,7 +18,7 @@ from dnslb.model.records import Failure, ServerLag, VerificationReport
 from dnslbctl.output import Terminal
 from dnslbctl.pages.alerts import alerts_page, root_cause_alerts
 from tests.decide.visitors import REFUSED, report, visited
-from tests.decide.world import World, balancer, check_commands, settings
+from tests.decide.world import World, balancer, check_commands, endpoint, settings
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
 
@@ -99,6 +99,17 @@ def test_outage_names_the_failure_and_the_drained_server_that_would_end_it():
     assert f"dnslbctl clear {A} --lb {WWW}" in row["next"]
     world.vote_all({A: "down"})
     assert all("dnslbctl clear" not in row["next"] for row in shown(world))
+
+
+def test_outage_advises_clearing_the_site_if_the_site_is_overridden():
+    lb = balancer(WWW, replace(endpoint(f"tcp://{A}:80"), site="fra"), B)
+    world = World(settings(lb)).start()
+    world.vote_all("up")
+    world.wait(20)
+    assert world.command("force-down", "site:fra").ok
+    world.vote_all({B: "down"})
+    (row,) = [row for row in shown(world) if row["severity"] == "critical"]
+    assert "run dnslbctl clear site:fra" in row["next"]
 
 
 def test_incident_resolves_under_its_title_after_a_restart():
