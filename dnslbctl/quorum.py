@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dnslb.api.alert_kinds import Kind
+
 if TYPE_CHECKING:
     from dnslb.api import messages
 
@@ -38,5 +40,5 @@ def failure_tolerance(voters: int, reached: int, status: messages.Status) -> int
     members can reach each other.
     """
     spare = reached - quorum(voters)
-    is_told = any(row["kind"] == "raft-no-reserve" for row in status["attention"])
+    is_told = any(row["kind"] == Kind.RAFT_NO_RESERVE for row in status["attention"])
     return min(spare, 0) if is_told else spare
