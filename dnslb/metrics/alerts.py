@@ -12,8 +12,8 @@ from dnslb.model.status import NO_FACTS, StatusAlert
 def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str, str], int]:
     """Count the critical and warning root causes by kind, severity, title and subject.
 
-    Several alerts of a kind share one subject that stays the same as their number changes, because
-    a new label value would be a new page.
+    Several alerts of a kind share one subject without their number, because a new label value is a
+    new page. It still changes when a second alert fires, and when the first one resolves.
     """
     urgent = [row for row in alerts if row.severity != "info"]
     causes = {row.subject for row in urgent if row.part_of is None}
