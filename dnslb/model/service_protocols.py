@@ -21,7 +21,7 @@ Mail servers delay it on purpose to catch spam bots, Postfix's postscreen by 6 s
 POSTGRES_POOLER = (
     "a connection pooler such as PgBouncer handles the login on PostgreSQL's behalf, "
     "so the address can stay in DNS while PostgreSQL is down. To detect that, use an exec "
-    "check that logs in and runs a query; see the example in docs/guides/recipes.md"
+    "check that logs in and runs a query, or Patroni's API; docs/guides/recipes.md shows both"
 )
 """What ``dnslb init`` and ``dnslb check`` print about a ``postgres`` check of a pooler."""
 MYSQL_ACCOUNT = (
