@@ -55,6 +55,17 @@ def test_restored_release_of_an_earlier_term_is_not_a_release() -> None:
     assert until(one, 1) == 1016
 
 
+@pytest.mark.parametrize("sees_deletion", [True, False])
+def test_release_restored_into_a_new_object_is_not_a_release(sees_deletion: bool) -> None:
+    one = contest()
+    one.on_read(foreign(), at(0))
+    if sees_deletion:
+        one.on_read(None, at(1))
+    backup = released(2, -60, term=5)
+    one.on_read(KubernetesObject(backup.kind, backup.name, "u2", "2", backup.payload), at(1))
+    assert until(one, 1) == 1016
+
+
 def test_annotation_does_not_cancel_a_release() -> None:
     one = contest()
     one.on_read(foreign(), at(0))

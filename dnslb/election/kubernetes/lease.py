@@ -362,13 +362,15 @@ class LeaseElection:
             return self._free_at
         if record.is_released and record == self.record:
             return self._free_at  # Only the metadata has changed.
-        if self._is_released_by_holder(found, record) and own_s > RELEASED_S:
+        if self._is_released_by_holder(found, record, at) and own_s > RELEASED_S:
             return at + spread_s
         if self._is_handed_to_us(found, record):
             return at
         return max(self._free_at, at + max(record.duration_s, own_s) + spread_s)
 
-    def _is_released_by_holder(self, found: KubernetesObject, record: LeaseRecord) -> bool:
+    def _is_released_by_holder(
+        self, found: KubernetesObject, record: LeaseRecord, at: float
+    ) -> bool:
         """Return whether this version is a release, as far as the preceding one can confirm it.
 
         A release writes a new ``acquireTime``, unlike edits of the holder and the duration. It also
@@ -376,7 +378,8 @@ class LeaseElection:
         """
         before = self.record
         if before is None or self._object is None or self._object.uid != found.uid:
-            return record.is_released
+            # The holder of a deleted Lease may still be writing, and cannot have released this one.
+            return record.is_released and at >= self._free_at
         is_new = record.acquired != before.acquired and record.transitions >= before.transitions
         return record.is_released and is_new
 
