@@ -114,8 +114,17 @@ def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_ot
         stage.config.write_text(f"{head}endpoints-from = {urls}\nup-after = 0\n")
         stage.start()
         stage.wait_answer("1", "2", "3")
+
+        def failed_sources() -> list[str]:
+            # All nodes are checked at one loopback address, which raises a warning of its own.
+            rows = (r for r in stage.json("status")["attention"] if r["kind"] == "endpoints-from")
+            return [r["subject"] for r in rows if "but so is another node" not in r["sentence"]]
+
+        assert failed_sources() == []
         server.stop()
-        assert stage.wait_row("endpoints-from")["subject"].endswith("site=ams")
+        stage.wait(lambda: bool(failed_sources()))
+        (failed,) = failed_sources()
+        assert failed.endswith("site=ams")
         stage.nodes.cordon(1)
         stage.wait_answer("2", "3")
 
