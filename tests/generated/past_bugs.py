@@ -1,4 +1,4 @@
-"""Shortened scenarios that failed before a bug was fixed.
+"""Short scenarios that failed before a bug was fixed.
 
 They keep covering these bugs when a change to the generator gives the seeds a new meaning.
 """
@@ -34,7 +34,7 @@ PAST_BUGS = {
     ),
     "a new name publishes its standby first": Scenario(
         1,
-        (*www(1, 2), Name("new", (3,), standby=(4,), later=True)),
+        (*www(1, 2), Name("new", (3,), standby=(2,), later=True)),
         (Step("start", wait=5), Step("grow")),
         slow=(3,),
     ),
@@ -51,14 +51,8 @@ PAST_BUGS = {
     ),
     "a refusal delays another name": Scenario(
         1,
-        (*www(1, 2), Name("a", (4,)), Name("b", (4,))),
-        (
-            Step("refuse", 3, WWW, wait=0),
-            Step("start", wait=25),
-            Step("replace", 0, "a.example.org", "3", 0),
-            Step("replace", 0, "b.example.org", "3", 2),
-            fail(2),
-        ),
+        (*www(1, 2, existing="same"), Name("a", (3, 4)), Name("b", (3, 4))),
+        (Step("refuse", 3, WWW, wait=0), Step("start", wait=11), fail(2)),
         "cloudflare",
     ),
     "one denied request delays the failover": Scenario(
@@ -79,10 +73,11 @@ PAST_BUGS = {
         www(1, 2, 3),
         (
             START,
+            Step("transfer"),
             Step("cut", how="down", wait=0),
             fail(2),
+            Step("wait", wait=3),
             Step("stop", target="leader", how="term", wait=0),
-            Step("start", wait=0),
             fail(3),
         ),
         members=3,
@@ -91,7 +86,10 @@ PAST_BUGS = {
         1, www(1, 2), (START, Step("cut", how="hang-writes", wait=0), fail(2)), members=3
     ),
     "planned transfers raise a critical alert": Scenario(
-        1, www(1, 2), (Step("start", wait=15), *[Step("transfer", wait=1)] * 6), members=3
+        1,
+        www(1, 2),
+        (Step("start", wait=50), *[Step("transfer", how="at-once", wait=3)] * 7),
+        members=3,
     ),
     "not-ready outlives the failover": Scenario(
         1, www(1, 2), (START, Step("break", how="deny"), fail(2, wait=30), Step("repair"))

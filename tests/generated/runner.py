@@ -295,7 +295,8 @@ class Runner:
         self._watch_closely_until = self.world.now() + 8
 
     async def _transfer(self, step: Step) -> None:
-        if len(self.installation.members) > 1 and await self._wait_until_ready():
+        is_ready = step.how == "at-once" or await self._wait_until_ready()
+        if len(self.running) > 1 and is_ready:
             self.oracle.on_leader_change()
             body = {"command": "leadership_transfer", "arguments": []}
             status, reply = await self.installation.request(self.running[0], "raft", body)
