@@ -12,8 +12,8 @@ from dnslb.model.status import NO_FACTS, StatusAlert
 def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str, str], int]:
     """Count the critical and warning root causes by kind, severity, title and subject.
 
-    Several alerts of a kind share one subject without their number, because a new label value is a
-    new page. It still changes when a second alert fires, and when the first one resolves.
+    Several alerts of a kind share the subject of the oldest, because a new label value would be a
+    new page.
     """
     urgent = [row for row in alerts if row.severity != "info"]
     causes = {row.subject for row in urgent if row.part_of is None}
@@ -24,8 +24,6 @@ def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str
     counts = {}
     for (kind, severity), rows in alike.items():
         subject = _subject(rows[0]) or "dnslb"
-        if len(rows) > 1:
-            subject += " and others"
         count = sum((row.facts or NO_FACTS).omitted or 1 for row in rows)
         counts[kind, severity, alert_title(kind, severity), subject] = count
     return counts

@@ -69,8 +69,10 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
         await hands.until_shown("Close")
 
     drive(daemon.path, hand)
-    assert [replace(command, by="") for command, _ in daemon.shown.commands] == [
-        Command("drain", (endpoint,), "", "disk swap INC-4471", lb, WALL + 4 * 3600),
+    assert [replace(c, by="", id="") for c, _ in daemon.shown.commands] == [
+        Command(
+            "drain", (endpoint,), "", "disk swap INC-4471", lb, WALL + 4 * 3600, for_s=4 * 3600
+        ),
         Command("clear", (endpoint,), "", lb=lb),
     ]
 

@@ -85,7 +85,9 @@ def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None
         await hands.until_shown("6 addresses withdrawn from DNS")
 
     drive(daemon.path, hand, size=(80, 40))
-    assert [replace(c, by="") for c, _ in daemon.shown.commands] == [Command("approve", IDS, "")]
+    assert [replace(c, by="", id="") for c, _ in daemon.shown.commands] == [
+        Command("approve", IDS, "")
+    ]
 
 
 def test_enter_on_outage_navigates_to_failed_endpoint(daemon: Daemon) -> None:

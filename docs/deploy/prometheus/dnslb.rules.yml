@@ -106,7 +106,9 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.subject }} cannot fail over ({{ $labels.job }})"
+          summary: >-
+            {{ $labels.subject }} cannot fail over
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: A failed address is still in DNS, or the health of a whole name is unknown.
           runbook: Run `dnslbctl status` to see the addresses, the obstacle and the next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
@@ -122,7 +124,9 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.subject }}: {{ $labels.title }} ({{ $labels.job }})"
+          summary: >-
+            {{ $labels.subject }}: {{ $labels.title }}
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: "The leader reports {{ $value }} critical alerts of this kind."
           runbook: Run `dnslbctl status` to see each alert and its next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
@@ -137,7 +141,9 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.subject }}: {{ $labels.title }} ({{ $labels.job }})"
+          summary: >-
+            {{ $labels.subject }}: {{ $labels.title }}
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: "The leader reports {{ $value }} warnings of this kind."
           runbook: Run `dnslbctl status` to see each warning and its next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
@@ -167,7 +173,9 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "An outage of {{ $labels.subject }} requires action ({{ $labels.job }})"
+          summary: >-
+            An outage of {{ $labels.subject }} requires action
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: >-
             Some names have no healthy endpoint, or so many endpoints failed at once that
             withdrawing them requires approval.
@@ -184,7 +192,9 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "No endpoint of {{ $labels.subject }} is healthy ({{ $labels.job }})"
+          summary: >-
+            No endpoint of {{ $labels.subject }} is healthy
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: Their `when-all-down` setting determines which addresses are published.
           runbook: >-
             `dnslbctl endpoints` shows the votes, and `dnslbctl why NAME` explains what is
@@ -219,7 +229,9 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The health of {{ $labels.subject }} is unknown ({{ $labels.job }})"
+          summary: >-
+            The health of {{ $labels.subject }} is unknown
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: "Too few agents agree, so failed endpoints are not withdrawn."
           runbook: Run `dnslbctl status` to see the cause and the affected names.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
@@ -233,7 +245,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            A withdrawal from {{ $labels.subject }} is awaiting approval ({{ $labels.job }})
+            A withdrawal from {{ $labels.subject }} is awaiting approval
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: Unhealthy endpoints stay in DNS until you approve the change.
           runbook: >-
             Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
@@ -248,7 +261,9 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A change to {{ $labels.subject }} is awaiting approval ({{ $labels.job }})"
+          summary: >-
+            A change to {{ $labels.subject }} is awaiting approval
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: >-
             A change would overwrite an unmanaged record or shadow a wildcard, or the leader's
             configuration differs from the active one. The affected records are unchanged.
@@ -266,7 +281,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Something other than dnslb has changed {{ $labels.subject }} ({{ $labels.job }})
+            Something other than dnslb has changed {{ $labels.subject }}
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: The records in DNS differ from the desired records (drift).
           runbook: >-
             Run `dnslbctl status` to see the records, and find what else writes to them. If the
@@ -311,7 +327,9 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Agent {{ $labels.subject }} is not reporting ({{ $labels.job }})"
+          summary: >-
+            Agent {{ $labels.subject }} is not reporting
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: Redundancy is reduced. Failover works as long as a majority of agents report.
           runbook: >-
             Run `dnslbctl status` to see which agents are affected, then `systemctl status
@@ -327,7 +345,9 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Agent {{ $labels.subject }} is unreliable ({{ $labels.job }})"
+          summary: >-
+            Agent {{ $labels.subject }} is unreliable
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: >-
             It alone reports most endpoints down, or all its checks are inconclusive. The usual
             cause is its own network.
@@ -343,7 +363,9 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "The DNS server {{ $labels.subject }} is not responding ({{ $labels.job }})"
+          summary: >-
+            The DNS server {{ $labels.subject }} is not responding
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
           description: >-
             Clients may be affected too. Records cannot be updated, so failed endpoints are not
             withdrawn.
