@@ -338,7 +338,8 @@ class Oracle:
         if is_faulty:
             self.on_trouble(retried - now)
         if faults.refused_values:
-            self._refused_until = retried
+            # Only a withdrawal is retried promptly; a refused addition has the full back-off.
+            self._refused_until = now + REFUSAL_RETRY_S_MAX
         return retried
 
     def _note_obstacles(self, balancer: Balancer, bounds: Bounds, retried: float) -> None:
