@@ -162,9 +162,13 @@ class Oracle:
             self._withdrawals.append((now, fqdn))
             if bounds.required.get(value, NEVER) < old_news:
                 raise Violation("withdrawn", f"{change}, but {value} is healthy")
+        # After a start, unpublished addresses wait for up-after. If a standby's wait ends first,
+        # it may replace a failed address, because a withdrawal does not wait for a better one.
+        is_early = bool(before - after) and now < self.started + 2 * UP_AFTER_S + self._patience_s
+        standbys = {one.value for one in balancer.listed if one.priority and is_early}
         for value in after - before:
             state.published_at[value] = now
-            if bounds.forbidden.get(value, NEVER) < old_news:
+            if bounds.forbidden.get(value, NEVER) < old_news and value not in standbys:
                 raise Violation("published", f"{change}, but {value} must not be published")
         may_be_empty = balancer.name.when_all_down == "none" and bounds.usable_from > old_news
         if not after and not may_be_empty:
