@@ -309,6 +309,7 @@ class Runner:
         # A server that is down or hangs does so for all of its zones.
         zone = "" if step.how in ("down", "hang") else step.target
         self.world.faults.outage, self.world.faults.outage_zone = step.how, zone
+        self._may_hand_over = True
 
     async def _glitch(self, step: Step) -> None:
         if self.world.scenario.provider != "file":
