@@ -145,7 +145,7 @@ def test_endpoint_is_found_by_filter(watch: Watch) -> None:
     watch.tmux.keys("2", "/")
     watch.tmux.write("127.0.4.7")
     watch.tmux.keys("Enter")
-    watch.sees("http://127.0.4.7:", "filter: 127.0.4.7")
+    watch.sees("127.0.4.7 ", "filter: 127.0.4.7")
 
 
 def test_pause_is_shown_as_reason_for_unpublished_change(live: Live, watch: Watch) -> None:

@@ -97,6 +97,7 @@ def lb(
         ttl=60,
         min_published=1,
         draw=lambda: endpoints,
+        flapping=tuple((e.endpoint.address, e.flaps) for e in endpoints if e.flaps),
     )
     return replace(view, **given)  # type: ignore[arg-type]
 
