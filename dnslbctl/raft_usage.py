@@ -99,7 +99,7 @@ def help_for(command: str) -> list[str]:
         lines += ["", *_help_lines_for(SAVE, SAVE_TEXT)]
     if "previous_index" in COMMANDS[command]:
         lines += [
-            "With PREVIOUS_INDEX, the change fails unless get_configuration shows that index."
+            "With PREVIOUS_INDEX, the change fails unless get-configuration shows that index."
         ]
     if command in NEEDS_CONFIRMATION:
         lines += ["It prompts for confirmation; in a script, pass --yes before the command."]

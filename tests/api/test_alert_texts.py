@@ -55,7 +55,7 @@ def test_advice_spells_raft_commands_with_dashes():
     paths = [*ROOT.glob("dnslb*/**/*.py"), *ROOT.glob("docs/**/*.md"), ROOT / "README.md"]
     advice = re.compile(r"(?:dnslbctl raft|\{RAFT\}) [a-z]+_[a-z]+")
     found = [path.name for path in paths if advice.search(path.read_text())]
-    assert [name for name in found if name != "upgrading.md"] == []  # It runs older releases too.
+    assert [name for name in found if not name.startswith("upgrad")] == []  # Also for 0.1.0.
 
 
 def test_refusal_keeps_the_spelling_that_older_members_recognize():

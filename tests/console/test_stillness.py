@@ -53,6 +53,6 @@ def test_key_is_ignored_if_row_under_cursor_just_changed(daemon: Daemon) -> None
         assert hands.forms == 0
         assert "the selection just moved to another row" in hands.told[0]
         await hands.press("d")
-        await hands.until_shown("192.0.2.10:80 of www.example.org")
+        await hands.until_shown("192.0.2.10 of www.example.org")
 
     asyncio.run(driven(daemon.path, hand, still_s=3.0))

@@ -172,7 +172,10 @@ async def test_a_webhook_gets_a_signed_message() -> None:
         "state": "firing",
         "severity": "critical",
         "summary": "www is down: a & b",
-        "text": "critical: www is down: a & b\n  next: dnslbctl why www",
+        "title": "all endpoints down (www)",
+        "impact": "",
+        "text": "critical: all endpoints down (www)\n  www is down: a & b\n"
+        "  next: dnslbctl why www",
         "instance_id": "fra-1",
         "since": "1970-01-01T00:16:40Z",
         "at": "1970-01-01T00:16:50Z",
@@ -324,7 +327,8 @@ async def test_webhook_with_untrusted_certificate_gets_no_message(
 
 
 def test_long_messages_are_cut() -> None:
-    content = build_payload(Notification(INCIDENT, "firing", (ROW,) * 50), "fra-1", 1010.0)
+    rows = tuple(ROW._replace(kind=f"kind-{number}") for number in range(50))
+    content = build_payload(Notification(INCIDENT, "firing", rows), "fra-1", 1010.0)
     assert isinstance(content["problems"], list)
     assert (len(content["problems"]), content["more_problems"]) == (20, 30)
     assert str(content["text"]).endswith("and 30 more alerts; see dnslbctl status")
@@ -391,7 +395,7 @@ async def test_documented_slack_example_delivers_message(tmp_path: Path) -> None
         config = example("Slack", tmp_path, place[0], url)
         assert await deliver(config, FIRING) is None
     text = json.loads(received.bodies[0])["text"]
-    assert text.startswith("critical: www is down: a &amp; b\n")
+    assert text.startswith("critical: all endpoints down (www)\n  www is down: a &amp; b\n")
 
 
 def pagerduty(body: dict[str, object]) -> tuple[int, str]:
@@ -439,7 +443,7 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
         assert place is not None
         assert await deliver(example("Teams", tmp_path, place[0], url), FIRING) is None
     (block,) = json.loads(received.bodies[0])["attachments"][0]["content"]["body"]
-    assert block["text"].startswith("critical: www is down: a & b\n\n")
+    assert block["text"].startswith("critical: all endpoints down (www)\n\n  www is down: a & b")
 
 
 async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:

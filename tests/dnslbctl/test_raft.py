@@ -32,11 +32,13 @@ STATUS = picture(lb("www.example.org", ep("tcp://192.0.2.1:80")))
 def test_the_help_says_what_each_command_does(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["raft", "--help"]) == 0
     text = capsys.readouterr().out
-    assert [command for command in COMMANDS if f"\n  {command} " not in text] == []
+    assert [one for one in COMMANDS if f"\n  {one.replace('_', '-')} " not in text] == []
     assert all(len(line) <= 80 for line in text.partition("commands:")[2].splitlines())
     for command in (*COMMANDS, "snapshot save"):
         assert main(["raft", *command.split(), "--help"]) == 0
-        assert capsys.readouterr().out.startswith(f"usage: dnslbctl raft {command}")
+        assert capsys.readouterr().out.startswith(
+            f"usage: dnslbctl raft {command.replace('_', '-')}"
+        )
 
 
 @pytest.mark.parametrize(("answer", "code", "sent"), [("n\n", 1, 0), ("y\n", 0, 1)])

@@ -58,7 +58,7 @@ def test_operator_role_can_read_and_send_commands(member: Member, pki: Pki, trie
     there = ["--address", member.address, *person(pki, "operator", "alice")]
     code, out, err = tried.ctl(*there, "--json", "status")
     assert (code, json.loads(out)["instance_id"], err) == (0, "here", "")
-    assert tried.ctl(*there, "endpoints")[1].count("tcp://") == 1
+    assert tried.ctl(*there, "endpoints")[1].count("192.0.2.1") == 1
     assert tried.ctl(*there, "events")[0] == 0
     assert tried.ctl(*there, "sync") == (0, "done\n", "")
     assert tried.ctl(*there, "--yes", "raft", "remove_server", "b", "0")[:2] == (

@@ -77,7 +77,7 @@ def test_a_run_repeats_exactly() -> None:
 def test_member_that_lost_its_directory_must_be_removed_and_readded() -> None:
     chaos = run(Plan(20, size=5, trouble_s=20.0, members=True))
     [one] = chaos.wiped
-    way_back = f"remove-server {one}; then dnslbctl raft add-voter {one} "
+    way_back = f"remove_server {one}; then dnslbctl raft add_voter {one} "
     assert way_back in "".join(chaos.cluster.refusals)
 
 

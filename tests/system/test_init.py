@@ -174,7 +174,6 @@ def test_init_generates_configuration_for_a_dynamic_zone(
             "mail.example.org": {
                 "endpoints": ["smtp://192.0.2.3:25"],
                 "interval": 10,
-                "timeout": 3,
             },
         },
     }

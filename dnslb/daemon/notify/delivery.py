@@ -197,7 +197,7 @@ def build_payload(message: Notification, instance_id: str, wall: float) -> dict[
         "state": message.state,
         "severity": incident.severity,
         "summary": incident.summary,
-        "title": message.headline.label,
+        "title": label_of(rows[0]) if rows else message.headline.label,
         "impact": message.impact,
         "text": _to_text(message),
         "instance_id": instance_id,

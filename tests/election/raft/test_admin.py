@@ -96,7 +96,7 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
         await made.stop("c")
         made.places["c"] = RunningNode("c", MemoryStore("ee"))
         await made.start("c")
-        with pytest.raises(CommandRefused, match="remove_server c` first"):
+        with pytest.raises(CommandRefused, match="remove-server c` first"):
             await add(made, leader, "c")
         await administration(leader).remove("c")
         await add(made, leader, "c")

@@ -14,13 +14,13 @@ from dnslb.errors import CommandRefused
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
-COMMAND = re.compile(r"dnslbctl raft (\w+) ([^;]+)")
+COMMAND = re.compile(r"dnslbctl raft ([\w-]+) ([^;]+)")
 
 
 async def follow(daemon: RaftDaemon, step: str) -> None:
     """Runs the commands in an advice."""
     for name, words in COMMAND.findall(step):
-        await daemon.raft(name, *words.split()[:2], "0")
+        await daemon.raft(name.replace("-", "_"), *words.split()[:2], "0")
 
 
 @pytest.mark.parametrize("suffrage", ["voter", "nonvoter"])
@@ -35,7 +35,7 @@ async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
         await made.open("c")
         await trio.sleep(3)
         assert "expected member c, but reached member d" in a.rows["raft-refused", "c"]
-        with pytest.raises(CommandRefused, match="remove_server c` first"):
+        with pytest.raises(CommandRefused, match="remove-server c` first"):
             await a.raft("add_voter", "d", "c:1", "0")
         await follow(a, a.steps["raft-refused", "c"])
         await trio.sleep(3)
