@@ -103,6 +103,7 @@ class AlertList:
         rows += self._readiness_alerts.alerts(name, zone, settings)
         self._zones.put(name, rows)
         self._outage_grouper.put_served(name, () if zone is None else zone.answered)
+        self._outage_grouper.put_unconfirmed(name, zone.unconfirmed_addresses() if zone else {})
 
     def update(
         self,

@@ -95,10 +95,12 @@ class BlockedFailoverAlerts:
 
 
 def _describe_problem(blocked: BlockedFailover) -> str:
-    name, stage, addresses = blocked
+    name, stage, addresses, is_confirmed = blocked
     listed, verb = join_limited(addresses, 3), is_or_are(addresses)
     if stage == "unknown":
         return f"{name} cannot fail over, and a failure of {listed} would go unnoticed"
+    if not is_confirmed:
+        return f"{listed} {verb} down but may still be in {name}, so some clients may get errors"
     if stage == "provider":
         return f"{listed} {verb} down but not withdrawn from {name}, so some clients get errors"
     return f"{listed} {verb} down but still returned for {name}, so some clients get errors"

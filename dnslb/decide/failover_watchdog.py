@@ -39,6 +39,8 @@ class BlockedFailover(NamedTuple):
     stage: Literal["provider", "name-server", "unknown"]
     """Where the failed addresses still are, or "unknown" if no failure would be noticed."""
     addresses: tuple[str, ...]
+    is_confirmed: bool = True
+    """False if the provider has one of them only if an unconfirmed write was applied."""
 
 
 @dataclass(slots=True)
@@ -82,6 +84,8 @@ class FailoverWatchdog:
         """When the oldest change that has not been scanned yet was noticed."""
         self._next_scan_mono = -math.inf
         self._rejected: set[tuple[str, str]] = set()
+        self._unconfirmed: dict[str, dict[str, set[str]]] = {}
+        """`ZoneState.unconfirmed_addresses` by zone, cached for one scan."""
 
     def scan(self, context: PassContext, states: bytes, *, zones_changed: bool) -> Iterator[None]:
         """Update ``blocked`` from ``states``, the majority's vote on each monitor."""
@@ -105,6 +109,7 @@ class FailoverWatchdog:
         self._next_scan_mono = mono + (names / _NAMES_PER_S if names > FEW_NAMES else 0.0)
         rejected = (one for one in self._history.held.values() if one.dropped_by is not None)
         self._rejected = {(one.lb, address) for one in rejected for address in one.addresses}
+        self._unconfirmed = {}
         before, self._timers, blocked = self._timers, {}, []
         for lb, indexes in zip(settings.loadbalancers, settings.indexes, strict=True):
             removed = (settings.monitors.index_of[one.monitor] for one in lb.removed)
@@ -159,7 +164,7 @@ class FailoverWatchdog:
             )
         )
         if overdue:
-            return [BlockedFailover(lb.name, "provider", overdue)]
+            return [BlockedFailover(lb.name, "provider", overdue, all(map(published.get, overdue)))]
         served = _served_too_long(lb, self._zone_of(lb))
         stale = tuple(a for a in health.failing if a in served and a not in published)
         return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
@@ -170,12 +175,25 @@ class FailoverWatchdog:
             self.due_mono = min(self.due_mono, max(limit_mono, self._next_scan_mono))
         return mono >= limit_mono
 
-    def _published(self, lb: LoadBalancer) -> Collection[str]:
-        """Return the addresses at the provider; if it was never read, those that it may have."""
+    def _published(self, lb: LoadBalancer) -> Mapping[str, bool]:
+        """Return the addresses that the provider may have; False marks an unconfirmed write's."""
         found = self._zones.published(lb.name)
         if found is None:
             found = self._store.owned_addresses(lb.name)
-        return dict.fromkeys(lb.addresses if found is None else found)
+        unconfirmed = dict.fromkeys(sorted(self._possibly_written(lb)), False)
+        return unconfirmed | dict.fromkeys(lb.addresses if found is None else found, True)
+
+    def _possibly_written(self, lb: LoadBalancer) -> set[str]:
+        """Return the addresses of the writes whose outcome no response or read has shown."""
+        zone = self._zone_of(lb)
+        if zone is None or lb.name not in zone.names_read or not zone.is_read_under_lease:
+            # The stored state also covers a previous leader's writes. It is not used after a read,
+            # because it still lists the writes that the provider refused.
+            owned = (self._store.decisions.owned.get(RRsetKey(lb.name, t)) for t in lb.rtypes)
+            return {a for one in owned if one for values in one.possible_values for a in values}
+        if zone.name not in self._unconfirmed:
+            self._unconfirmed[zone.name] = zone.unconfirmed_addresses()
+        return self._unconfirmed[zone.name].get(lb.name, set())
 
     def _to_withdraw(
         self, lb: LoadBalancer, health: _Health, published: Collection[str], context: PassContext

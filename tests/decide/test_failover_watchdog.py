@@ -266,3 +266,68 @@ def test_failed_address_that_is_no_longer_configured_is_covered():
     world.slow = True
     world.vote_all({A: "down"})
     assert A in fires_after(world, 30).sentence
+
+
+def adding_c(how: str) -> World:
+    """Return a world in which dnslb has sent the addition of C, but does not know the outcome."""
+    world = healthy(balancer(WWW, A, B, C))
+    world.vote_all({C: "down"})
+    world.wait(70)
+    if how == "in flight":
+        world.slow = True
+    else:
+        world.lose_answers(landed=True)
+        world.refuse_reads("timed out")
+    world.vote_all({C: "up"})
+    world.wait(20)
+    assert world.waiting or C in world.dns(WWW)
+    return world
+
+
+@pytest.mark.parametrize("how", ["in flight", "unanswered"])
+def test_address_of_an_unconfirmed_write_counts_as_possibly_published(how):
+    world = adding_c(how)
+    sent, world.waiting = world.waiting, []  # A write that has been sent cannot be cancelled.
+    world.vote_all({C: "down"})
+    assert f"{C} is down but may still be in {WWW}" in fires_after(world, 30).sentence
+    (outage,) = (row for row in world.status.attention if row.subject == C)
+    assert "not in DNS" not in outage.sentence
+    world.slow, world.waiting = False, sent + world.waiting
+    world.refuse_reads(None)
+    world.finish_writes()
+    world.wait(60)
+    assert (world.dns(WWW), blocked(world)) == ((A, B), [])
+
+
+def test_unconfirmed_write_of_the_previous_leader_counts_until_the_zone_is_read():
+    before = adding_c("unanswered")
+    world = World(before.settings, records=before.records, state=before.state)
+    world.refuse_reads("timed out")
+    world.start().vote_all({A: "up", B: "up", C: "down"})
+    world.wait(40)
+    assert [row.facts.failed for row in blocked(world)] == [(C,)]
+
+
+def test_address_that_the_provider_refused_is_not_reported_as_published():
+    world = healthy()
+    world.refuse_writes(Failure("refused", "not allowed"))
+    world.settings = settings(balancer(WWW, A, B, C))
+    world.feed(SettingsChanged(world.settings))
+    world.vote_all("up")
+    world.wait(10)
+    assert world.refused
+    world.vote_all({C: "down"})
+    stays_quiet(world)
+
+
+def test_zone_alert_stays_critical_when_reads_start_to_fail_too():
+    world = healthy()
+    world.refuse_writes(Failure("temporary", "HTTP 500"))
+    world.vote_all({A: "down"})
+    world.wait(16)
+    world.refuse_reads("timed out")
+    for _ in range(60):
+        world.wait(1)
+        (row,) = (row for row in world.status.attention if row.kind == "zone-error")
+        assert row.severity == "critical"
+    assert row.sentence.startswith("cannot read zone")

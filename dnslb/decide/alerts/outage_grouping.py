@@ -74,17 +74,29 @@ class OutageGrouper:
         self._subjects: set[str] = set()
         self._served: dict[str, dict[str, set[str]]] = {}
         """By zone and name, the addresses that name servers return while one of them lags."""
+        self._unconfirmed: dict[str, dict[str, set[str]]] = {}
+        """By zone and name, the addresses of the writes whose outcome is not known."""
 
     def put_served(self, zone: str, answered: Iterable[tuple[RRsetKey, Iterable[str]]]) -> None:
         """Record what a zone's name servers return for the RRsets on which one of them lags."""
-        before = self._served.pop(zone, {})
         served: dict[str, set[str]] = {}
         for key, addresses in answered:
             served.setdefault(key.name, set()).update(addresses)
-        if served:
-            self._served[zone] = served
-        for name in before | served:
-            if name in self._failed_addresses and before.get(name) != served.get(name):
+        self._replace_zone(self._served, zone, served)
+
+    def put_unconfirmed(self, zone: str, addresses: dict[str, set[str]]) -> None:
+        """Record, by name, the addresses that unconfirmed writes may have added to a zone."""
+        self._replace_zone(self._unconfirmed, zone, addresses)
+
+    def _replace_zone(
+        self, by_zone: dict[str, dict[str, set[str]]], zone: str, addresses: dict[str, set[str]]
+    ) -> None:
+        """Replace a zone's entry in ``by_zone``, and regroup the names that this affects."""
+        before = by_zone.pop(zone, {})
+        if addresses:
+            by_zone[zone] = addresses
+        for name in before | addresses:
+            if name in self._failed_addresses and before.get(name) != addresses.get(name):
                 self._regroup(name, self._views[name])
 
     def put(self, name: str, view: LoadBalancerView | None) -> None:
@@ -103,7 +115,9 @@ class OutageGrouper:
         """Assign a load balancer's failed addresses to outages, each with its DNS status."""
         self.revision += 1
         deaths = () if view is None else view.deaths
-        served = () if view is None else self._served.get(view.zone or "", {}).get(name, ())
+        zone = "" if view is None else view.zone or ""
+        served = self._served.get(zone, {}).get(name, ())
+        unconfirmed = self._unconfirmed.get(zone, {}).get(name, ())
         known = self._failed_addresses.pop(name, {})
         dead: dict[str, _FailedAddress] = {}
         losses: dict[Outage, list[AddressStatus]] = {}
@@ -114,7 +128,7 @@ class OutageGrouper:
             else:
                 outage, was_published = self._find_or_create_outage(name, death), death.published
             dead[death.address] = _FailedAddress(outage, was_published, death.endpoints)
-            fate = _dns_status(death, view, served, was_published=was_published)
+            fate = _dns_status(death, view, served, unconfirmed, was_published=was_published)
             loss = AddressStatus(fate, death.site, death.address, death.endpoints)
             losses.setdefault(outage, []).append(loss)
         if dead:
@@ -292,6 +306,7 @@ def _dns_status(
     death: DownAddress,
     view: LoadBalancerView | None,
     served: Container[str],
+    unconfirmed: Container[str],
     *,
     was_published: bool,
 ) -> DnsStatus:
@@ -300,6 +315,8 @@ def _dns_status(
     if not death.published:
         if death.address in served:
             return "served"
+        if death.address in unconfirmed:
+            return "unknown"
         return "withdrawn" if was_published else "absent"
     if view.rule in _KEPT_BY_RULE and death.address in view.desired:
         return _KEPT_BY_RULE[view.rule]

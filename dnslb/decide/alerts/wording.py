@@ -421,7 +421,7 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
         text = f"cannot update {text}"
     elif not where and trouble.error.startswith(f"{zone.name} "):
         text = f"zone {trouble.error}"
-    elif trouble is zone.read_trouble:
+    elif zone.read_trouble and not zone.fence_trouble:
         text = f"cannot read {text}"
     if zone.came_from:
         name, before = min(zone.came_from.items())

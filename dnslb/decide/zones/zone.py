@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Set as AbstractSet
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backoff_s
@@ -395,8 +395,15 @@ class ZoneState:
 
     @property
     def current_failure(self) -> FailureStreak | None:
-        """The zone's current failure, including a quarantined RRset's; None if there is none."""
-        return self._zone_wide_failure or self.quarantine.oldest_failure
+        """The zone's current failure, including a quarantined RRset's; None if there is none.
+
+        It dates from the oldest streak, so that a further failure never lowers an alert's severity.
+        """
+        streaks = (self.fence_trouble, self.read_trouble, self.write_trouble)
+        active = [one for one in (*streaks, self.quarantine.oldest_failure) if one is not None]
+        if not active:
+            return None
+        return replace(active[0], since_wall=min(one.since_wall for one in active))
 
     @property
     def refused_names(self) -> tuple[str, ...]:
@@ -421,6 +428,21 @@ class ZoneState:
     def keys_in_flight(self) -> set[RRsetKey]:
         """Return the RRsets that have a write in flight."""
         return {change.key for plan in self.outstanding.values() for change in plan.changes}
+
+    def unconfirmed_addresses(self) -> dict[str, set[str]]:
+        """Return, by name, the addresses of the writes in flight or with an unknown outcome."""
+        changes = [change for plan in self.outstanding.values() for change in plan.changes]
+        changes += [one.change for sent in self.unanswered.values() for one in sent]
+        found: dict[str, set[str]] = {}
+        for change in changes:
+            if change.after is not None:
+                found.setdefault(change.key.name, set()).update(change.after.values)
+        return found
+
+    @property
+    def is_read_under_lease(self) -> bool:
+        """Whether the cached records include every write of the previous lease holders."""
+        return self.read_mono is not None and self.read_mono >= self.read_after_mono
 
     def is_unread(self, names: AbstractSet[str]) -> bool:
         """Return whether the zone is stale, or any of ``names`` has not been read."""
