@@ -274,6 +274,7 @@ class Balancer:
         "decided",
         "desired",
         "due_mono",
+        "empty_sources",
         "first",
         "flaps",
         "frozen",
@@ -332,6 +333,8 @@ class Balancer:
         self._first_check_due_mono: float | None = None
         # None while no removed address is in DNS, to save memory.
         self._removed: RemovedAddresses | None = None
+        self.empty_sources: tuple[str, ...] = ()
+        """`OwnedRRset.empty_sources` for this name."""
         self.first: FirstPublication | None = None
         """The history that applies until dnslb owns addresses at this name; otherwise None."""
         # The CNAME targets that resolved when their health was last known.
@@ -694,7 +697,8 @@ class Balancer:
         known = self._removed = self._removed or RemovedAddresses()
         known.update(lb, {*unlisted, *(one.address for one in lb.removed)}, votes, now.mono)
         self._evaluate_at(known.due_mono, now)
-        waiting, dropped = [a for a in unlisted if a not in known.failed], known.dropped(lb)
+        waiting = [a for a in unlisted if a not in known.failed]
+        dropped = known.dropped(lb, [a for a in unlisted if a in ours], self.empty_sources)
         is_protected = not (self.dampers and dropped.issuperset(waiting))
         return past._replace(
             removed=tuple(a for a in waiting if a in ours),

@@ -173,6 +173,9 @@ class BalancerSet:
         if balancer.frozen is not None:
             balancer.freeze(balancer.frozen, published)
             return []
+        if reads_zones and published is not None:
+            self._store.decisions.remember_empty_sources(balancer.lb, (*published, *(ours or ())))
+        balancer.empty_sources = self._store.decisions.remembered.empty_sources(name)
         try:
             operator, outages = self._store.operator, self._store.decisions.guard.outages
             balancer.evaluate(self.vote_count, operator, published, ours or (), outages, now)

@@ -415,3 +415,12 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
 def format_time(wall: float) -> str:
     """Format a wall-clock time as RFC 3339 in UTC, to the second."""
     return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def describe_awaited(addresses: Sequence[str], sources: Sequence[str]) -> str:
+    """Describe the new addresses and discovery sources that a removed address waits for."""
+    clauses = [f"the health of {join_limited(addresses)} is known"] if addresses else []
+    if sources:
+        verb = "provides" if len(sources) == 1 else "provide"
+        clauses.append(f"{join_limited(sources)} {verb} endpoints")
+    return " and ".join(clauses)

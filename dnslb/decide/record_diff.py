@@ -90,6 +90,7 @@ def owned_from_existing(zone: str, existing: RRset, known: OwnedRRset | None) ->
         proxied=known.proxied,
         attributes=known.attributes,
         old_ttl=known.old_ttl,
+        empty_sources=known.empty_sources,
     )
 
 

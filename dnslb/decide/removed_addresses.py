@@ -125,13 +125,18 @@ class RemovedAddresses:
                 self.due_mono = min(self.due_mono, due_mono)
         self.failed = failed
 
-    def dropped(self, lb: LoadBalancer) -> frozenset[str]:
+    def dropped(
+        self, lb: LoadBalancer, owned: Collection[str], empty_sources: Collection[str]
+    ) -> frozenset[str]:
         """Return the addresses that no discovery source without a result is expected to replace.
 
-        Such a source was already configured while something else listed the address.
+        Such a source was already configured while something else listed the address. For the
+        removed addresses in ``owned`` whose removal this process did not see, the stored
+        ``empty_sources`` are those sources.
         """
         missing = {source.place for source in lb.missing}
-        return frozenset(a for a, places in self._sources_then.items() if missing.issubset(places))
+        sources = dict.fromkeys(owned if empty_sources else (), empty_sources) | self._sources_then
+        return frozenset(a for a, places in sources.items() if missing.issubset(places))
 
 
 def _states_by_address(lb: LoadBalancer, votes: VoteCount) -> dict[str, int]:

@@ -55,6 +55,12 @@ class OwnedRRset:
     """The attributes of the present and the withdrawn records; omitted if there are none."""
     old_ttl: OldTtl | UnsetType = UNSET
     """Omitted unless dnslb has lowered the TTL. Releases before 0.4.0 ignore it."""
+    empty_sources: tuple[str, ...] | UnsetType = UNSET
+    """The discovery sources that had no result while something else listed all of these addresses.
+
+    They do not keep a removed address in DNS (`safety.md` 3.11). Omitted if there are none.
+    Releases before 0.4.0 ignore it.
+    """
 
     @property
     def newest(self) -> tuple[str, ...]:

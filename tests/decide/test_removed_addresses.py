@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, StateLoaded
 from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.stored_state import StoredState
 from tests.decide.test_found_endpoints import PLACE, WWW, A, B, C, D, find, following
 from tests.decide.world import World, balancer, endpoint, settings
 
@@ -128,3 +129,40 @@ def test_follower_checks_a_removed_address_while_the_leader_publishes_it() -> No
     leader.wait(5)
     follower.feed(StateLoaded(leader.state, 0.0))
     assert checked(follower) == {B, C}
+
+
+def restart(before: World, lb: LoadBalancer) -> World:
+    world = World(settings(lb), records=before.records, state=before.state).start()
+    world.vote_all("up")
+    world.wait(15)
+    return world
+
+
+def test_rule_4_10_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
+    world = serving(following(A, B))
+    reload(world, following(B, C))
+    assert world.dns(WWW) == (A, B)
+    assert restart(world, following(B, C)).dns(WWW) == (B, C)
+
+
+def test_rule_4_10_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
+    world = serving(balancer(WWW, A, B))
+    reload(world, following(A, B))
+    assert restart(world, following(B)).dns(WWW) == (B,)
+
+
+def test_rule_4_10_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
+    world, new = serving(following(A, B)), following(B, place=EMPTY)
+    world = restart(restart(world, new), new)
+    assert world.dns(WWW) == (A, B)
+    sentence = world.status.loadbalancers[WWW].sentence
+    assert f"stays in DNS until {EMPTY} provides endpoints" in sentence
+
+
+def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None:
+    world = serving(following(C))
+    find(world, A, B)
+    world.vote_all("up")
+    world.wait(15)
+    world.state = StoredState(checkpoint=world.state.checkpoint)
+    assert restart(world, following(C)).dns(WWW) == (A, B, C)

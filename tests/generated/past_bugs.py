@@ -100,4 +100,30 @@ PAST_BUGS = {
     "a change of the monitors during a CNAME lookup ends the daemon": Scenario(
         38, www(1, 2, source="cname"), (Step("start", wait=0), Step("replace", 2, WWW, "3"))
     ),
+    "a failed address of an unconfirmed write raises no critical alert": Scenario(
+        20030,
+        www(3, 5, source="host", ttl=30),
+        (START, Step("break", how="hang", wait=7), fail(3), fail(3), Step("repair")),
+        "cloudflare",
+    ),
+    "an empty source keeps a removed address after a restart": Scenario(
+        1,
+        www(1, source="file", empty_source=True),
+        (
+            START,
+            Step("replace", 1, WWW, "5", 3),
+            Step("stop", target="leader", how="term", wait=0),
+            START,
+        ),
+        slow=(5,),
+    ),
+    "a handover during a provider outage restarts the limit of the guarantee": Scenario(
+        30713,
+        www(2, 3, standby=(1,), check="https", existing="same", ttl=30),
+        (START, Step("break", how="error", wait=0), fail(2, wait=15), Step("repair")),
+        "cloudflare",
+        members=3,
+        raft_profile="lan",
+        ipv6=(2,),
+    ),
 }

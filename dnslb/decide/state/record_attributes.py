@@ -1,7 +1,7 @@
 """Remembers what a DNS service forgets when a record is deleted, so that it can be restored.
 
 That is each name's proxy setting and each record's attributes. Both are stored in `OwnedRRset`, as
-is a TTL that dnslb has replaced with a lower one.
+are a TTL that dnslb has replaced with a lower one, and the name's empty discovery sources.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from msgspec import UNSET
 
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.records import Change, OldTtl, RecordAttributes, RRset, RRsetKey
 from dnslb.model.stored_state import OwnedRRset
 
@@ -29,6 +30,31 @@ class RecordMemory:
             key: one.attributes for key, one in owned.items() if one.attributes is not UNSET
         }
         self.old_ttls = {key: one.old_ttl for key, one in owned.items() if one.old_ttl is not UNSET}
+        self._empty_sources = {
+            key.name: one.empty_sources
+            for key, one in owned.items()
+            if one.empty_sources is not UNSET
+        }
+
+    def empty_sources(self, name: str) -> tuple[str, ...]:
+        """Return `OwnedRRset.empty_sources` for a name."""
+        return self._empty_sources.get(name, ())
+
+    def note_empty_sources(self, lb: LoadBalancer, published: Iterable[str]) -> list[RRsetKey]:
+        """Update `empty_sources` for ``lb``, and return the affected keys.
+
+        No source is added while an unlisted address is published, because it may be replacing it.
+        """
+        known, empty = self.empty_sources(lb.name), {source.place for source in lb.missing}
+        if empty and not {*lb.addresses, *lb.policy.fallback}.issuperset(published):
+            empty.intersection_update(known)
+        if empty == set(known):
+            return []
+        if empty:
+            self._empty_sources[lb.name] = tuple(sorted(empty))
+        else:
+            del self._empty_sources[lb.name]
+        return _keys_at(lb.name)
 
     def note_ttl(self, change: Change, wall: float) -> None:
         """Remember the TTL that a planned change lowers, and forget one that has run out."""
@@ -76,9 +102,13 @@ class RecordMemory:
         """Return ``owned`` with everything that is remembered about it added, for storing."""
         proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
         old_ttl = self.old_ttls.get(key, UNSET)
-        if (owned.proxied, owned.attributes, owned.old_ttl) == (proxied, attributes, old_ttl):
+        empty = self._empty_sources.get(key.name, UNSET)
+        stored = (owned.proxied, owned.attributes, owned.old_ttl, owned.empty_sources)
+        if stored == (proxied, attributes, old_ttl, empty):
             return owned
-        return replace(owned, proxied=proxied, attributes=attributes, old_ttl=old_ttl)
+        return replace(
+            owned, proxied=proxied, attributes=attributes, old_ttl=old_ttl, empty_sources=empty
+        )
 
     def forget(self, key: RRsetKey) -> None:
         """Drop what is remembered about an RRset that is no longer managed."""

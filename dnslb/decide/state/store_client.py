@@ -23,6 +23,7 @@ from dnslb.decide.zones.failure_backoff import RetryBackoff
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
+from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.names import of_closest_zone, plain_name
 from dnslb.model.operator_commands import (
     Approve,
@@ -333,7 +334,14 @@ class WriteAheadState:
     ) -> None:
         """Record which of the ``present`` RRsets are proxied, and the attributes of records."""
         changed = self.remembered.note_proxied(present, proxied, self._owned)
-        for key in (*changed, *self.remembered.note_attributes(attributes)):
+        self._annotate_again((*changed, *self.remembered.note_attributes(attributes)))
+
+    def remember_empty_sources(self, lb: LoadBalancer, published: Iterable[str]) -> None:
+        """Record the discovery sources of ``lb`` that cannot be replacing a published address."""
+        self._annotate_again(self.remembered.note_empty_sources(lb, published))
+
+    def _annotate_again(self, keys: Iterable[RRsetKey]) -> None:
+        for key in keys:
             if (owned := self._owned.get(key)) is not None:
                 self.set_owned(key, owned)
 
