@@ -705,26 +705,29 @@ def _attach_failback_approvals(d: RRsetDifference, inputs: PlanningInputs, out: 
             out.approvals[id_] = (d.key, frozenset((address,)))
 
 
-def _withdrawal_share(d: RRsetDifference) -> float:
+def _withdrawal_share(d: RRsetDifference, published: int) -> float:
     """Return the share of a load balancer's addresses that may be withdrawn per window.
 
     It is at most half if a discovery source dropped more than half of its addresses: the source may
-    be faulty, and the servers may all be healthy.
+    be faulty, and the servers may all be healthy. ``published`` is the number of the name's
+    addresses in DNS; both address families count, because one may replace the other.
     """
     lb = d.balancer.lb
     left = d.withdrawn.difference(lb.addresses, lb.policy.fallback)
-    shrank = bool(lb.sources and left) and len(d.wanted) < len(d.before) / 2
+    shrank = bool(lb.sources and left) and len(d.balancer.desired.addresses) < published / 2
     return min(lb.policy.max_withdraw, 0.5) if shrank else lb.policy.max_withdraw
 
 
 def _to_withdrawal(
     zone: ZoneState, d: RRsetDifference, exempt: frozenset[str], settings: Settings
 ) -> Withdrawal:
-    lb, share = d.balancer.lb, _withdrawal_share(d)
+    lb = d.balancer.lb
+    standing = (zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
+    published = sum(len(rrset.values) for rrset in standing if rrset)
+    share = _withdrawal_share(d, published)
     # A CNAME only switches to a healthy target, so DNS loses nothing, whereas holding the switch
     # would leave all clients on the failed target. A limit of 0% still requires approval.
     is_unlimited = lb.policy.is_cname and share > 0 and settings.guard.max_withdraw_total > 0
-    standing = (zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
     return Withdrawal(
         lb=lb.name,
         key=d.key,
@@ -735,5 +738,5 @@ def _to_withdrawal(
         share=share,
         unlimited=d.withdrawn if is_unlimited else frozenset(),
         for_good=lb.policy.failback == "manual",
-        published=sum(len(rrset.values) for rrset in standing if rrset),
+        published=published,
     )

@@ -167,6 +167,19 @@ def test_rule_4_4_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
     assert "held-withdrawal" in world.kinds()
 
 
+def test_rule_4_4_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
+    v6 = "2001:db8::4"
+    world = World(settings(following())).start()
+    find(world, A, B, v6)
+    world.vote_all("up")
+    world.wait(5)
+    world.vote_all({A: "down", B: "down"})
+    find(world, A, B, C)
+    world.vote_all({C: "up"})
+    world.wait(5)
+    assert (world.dns(WWW), world.dns(WWW, "AAAA"), world.held()) == ((C,), (), [])
+
+
 def test_rule_3_11_discovery_result_is_not_held_as_a_configuration_change() -> None:
     made = settings(following(A), digest="same")
     before = World(made).start()

@@ -117,6 +117,12 @@ PAST_BUGS = {
         ),
         slow=(5,),
     ),
+    "replacing the only IPv6 address counts as a source that shrinks": Scenario(
+        1,
+        www(1, 3, 4, source="service"),
+        (START, fail(1, wait=0), fail(3, wait=8), Step("replace", 4, WWW, "5")),
+        ipv6=(3, 4),
+    ),
     "a handover during a provider outage restarts the limit of the guarantee": Scenario(
         30713,
         www(2, 3, standby=(1,), check="https", existing="same", ttl=30),
