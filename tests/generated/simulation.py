@@ -191,7 +191,8 @@ class Simulation(trio.abc.HostnameResolver):
         _, zone, path = arguments
         if self.world.faults.effect("", zone, writes=True):
             return SubprocessResult(1, "rndc: connect failed")
-        self._zones[zone].load(await trio.Path(path).read_text())
+        # trio.Path would read in a real thread, so an older file could be loaded after a newer one.
+        self._zones[zone].load(await edges.run_without_thread(Path(path).read_text))
         return SubprocessResult(0, "")
 
     # ------------------------------------------------------------------------------------ members
