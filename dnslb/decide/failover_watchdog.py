@@ -40,7 +40,7 @@ class BlockedFailover(NamedTuple):
     """Where the failed addresses still are, or "unknown" if no failure would be noticed."""
     addresses: tuple[str, ...]
     is_confirmed: bool = True
-    """False if the provider has one of them only if an unconfirmed write was applied."""
+    """False if no read or confirmed write has shown that the provider has all of them."""
 
 
 @dataclass(slots=True)
@@ -176,12 +176,14 @@ class FailoverWatchdog:
         return mono >= limit_mono
 
     def _published(self, lb: LoadBalancer) -> Mapping[str, bool]:
-        """Return the addresses that the provider may have; False marks an unconfirmed write's."""
+        """Return the addresses that the provider may have; True marks the confirmed ones."""
         found = self._zones.published(lb.name)
         if found is None:
             found = self._store.owned_addresses(lb.name)
         unconfirmed = dict.fromkeys(sorted(self._possibly_written(lb)), False)
-        return unconfirmed | dict.fromkeys(lb.addresses if found is None else found, True)
+        if found is None:
+            return unconfirmed | dict.fromkeys(lb.addresses, False)
+        return unconfirmed | dict.fromkeys(found, True)
 
     def _possibly_written(self, lb: LoadBalancer) -> set[str]:
         """Return the addresses of the writes whose outcome no response or read has shown."""

@@ -331,3 +331,12 @@ def test_zone_alert_stays_critical_when_reads_start_to_fail_too():
         (row,) = (row for row in world.status.attention if row.kind == "zone-error")
         assert row.severity == "critical"
     assert row.sentence.startswith("cannot read zone")
+
+
+def test_alert_does_not_claim_that_a_record_that_was_never_read_has_the_address():
+    world = World(settings(balancer(WWW, A, B)))
+    world.hold_reads = True
+    world.start().vote_all({A: "down", B: "up"})
+    world.wait(40)
+    (row,) = blocked(world)
+    assert row.sentence.startswith(f"{A} is down but may still be in {WWW}")
