@@ -355,12 +355,22 @@ class Oracle:
         if bounds.usable_from > now:
             state.all_down_until = now + 10 + self._longest_damping_s(balancer) + SLACK_S
             self.on_trouble()
+        self._note_slow_first_read(balancer)
         self._note_ownership(balancer, state, published, bounds)
         if balancer.is_paused or state.ownership == "unmanaged":
             state.blocked_until = max(state.blocked_until, now + SLACK_S)
             self.on_trouble()
         if balancer.is_bare:
             self._note_passed_checks(balancer, state)
+
+    def _note_slow_first_read(self, balancer: Balancer) -> None:
+        """Allow the alert for a failed address whose zone still waits for a hosted rate limit."""
+        now = self.world.now()
+        is_late = self.ready_from + GUARANTEE_S < now < self._leads_from
+        if is_late and self.scenario.provider in HOSTED:
+            failed_from = (self._failed_from(balancer, one) for one in balancer.listed)
+            if min(failed_from, default=NEVER) + GUARANTEE_S < now:
+                self.on_trouble()
 
     def _longest_damping_s(self, balancer: Balancer) -> float:
         return max(_damping_s(self.world.servers[server].failures) for server in balancer.entries)
@@ -462,7 +472,9 @@ class Oracle:
                 ("missing", v): bounds.required[v] for v in bounds.required.keys() - published
             }
         is_refused = bool(bounds.ideal - published) and now < self._refused_until
-        has_alternative = any(bounds.required.get(value, NEVER) < now for value in published)
+        # If its replacement is refused, min-published keeps a failed address.
+        healthy = sum(bounds.required.get(value, NEVER) < now for value in published)
+        has_alternative = healthy >= name.min_published
         is_blocked = state.blocked_until > now and (
             faults.outage
             or faults.refused_names
