@@ -80,6 +80,8 @@ class _NameState:
     """The withdrawals that the guard may be holding."""
     approved: set[str] = field(default_factory=set)
     published_at: dict[str, float] = field(default_factory=dict)
+    excused_at: dict[str, float] = field(default_factory=dict)
+    """When a refused addition last kept each address from changing."""
     written_at: float = LONG_AGO
     written_types: set[str] = field(default_factory=set)
 
@@ -488,9 +490,13 @@ class Oracle:
             if since == NEVER or (
                 is_refused and not (rule == "stuck" and is_failed and has_alternative)
             ):
-                self.on_trouble() if is_refused else None
+                if is_refused:
+                    self.on_trouble()
+                    state.excused_at[value] = now
                 continue
-            if now > max(since, free_from, state.published_at.get(value, LONG_AGO)) + limit_s:
+            # An address leaves after its replacement has been accepted, perhaps in another write.
+            waits = (times.get(value, LONG_AGO) for times in (state.published_at, state.excused_at))
+            if now > max(since, free_from, *waits) + limit_s:
                 text = f"{name.fqdn} has {sorted(published)} instead of {sorted(bounds.ideal)}"
                 raise Violation(rule, f"{text}, with no obstacle to changing {value}")
             self.is_settled &= bool(is_blocked)
