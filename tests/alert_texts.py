@@ -58,4 +58,4 @@ def _flawed_alerts() -> Iterator[set[str]]:
 def _readable_alerts(_flawed_alerts: set[str]) -> Iterator[None]:
     _flawed_alerts.clear()
     yield
-    assert not _flawed_alerts
+    assert not _flawed_alerts, _flawed_alerts

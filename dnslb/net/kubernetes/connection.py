@@ -491,10 +491,17 @@ def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
             f"Cannot connect to the API server at {error.conn.host}:{error.conn.port} for the "
             f"{call}: {one_line(cause.strerror or str(cause))}"
         ) from error
-    sentence = f"{what}: {one_line(str(error)) or type(error).__name__}"
+    sentence = f"{what}: {_plain_reason(error)}"
     if call.writes and was_sent:
         raise KubernetesOutcomeUnknown(f"{sentence} The write may have been applied.") from error
     raise KubernetesTemporary(sentence) from error
+
+
+def _plain_reason(error: BaseException) -> str:
+    """Describe the innermost error, because urllib3's wrappers print the repr of their cause."""
+    while inner := next((one for one in error.args if isinstance(one, BaseException)), None):
+        error = inner
+    return one_line(getattr(error, "strerror", None) or str(error)) or type(error).__name__
 
 
 def _is_certificate_error(error: Exception) -> bool:
