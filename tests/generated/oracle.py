@@ -474,9 +474,10 @@ class Oracle:
                 ("missing", v): bounds.required[v] for v in bounds.required.keys() - published
             }
         is_refused = bool(bounds.ideal - published) and now < self._refused_until
-        # If its replacement is refused, min-published keeps a failed address.
-        healthy = sum(bounds.required.get(value, NEVER) < now for value in published)
-        has_alternative = healthy >= name.min_published
+        # If its replacement is refused, a failed address stays for min-published, or as the last
+        # address of its RRset.
+        healthy = [value for value in published if bounds.required.get(value, NEVER) < now]
+        waiting_types = {*map(record_type, bounds.ideal - published)} - {*map(record_type, healthy)}
         is_blocked = state.blocked_until > now and (
             faults.outage
             or faults.refused_names
@@ -487,6 +488,9 @@ class Oracle:
             self.is_settled = False
         for (rule, value), since in wrong.items():
             is_failed = bounds.failed.get(value, NEVER) <= now
+            has_alternative = (
+                len(healthy) >= name.min_published and record_type(value) not in waiting_types
+            )
             if since == NEVER or (
                 is_refused and not (rule == "stuck" and is_failed and has_alternative)
             ):
