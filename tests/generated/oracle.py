@@ -34,9 +34,12 @@ WRITE_S = 4
 STALE_WRITE_S = 12
 """How long a write may be under way after the facts that caused it have changed."""
 HANDOVER_S = 45
+PRIMARY_WAIT_S = 10
+"""A new name waits this long for a source that may provide a primary (rule 3.3)."""
 DETECTION_S = 25
 """Auto-detection waits for each server to respond, or to time out twice."""
 RETRY_S_MAX, REFUSAL_RETRY_S_MAX, ZONE_READ_S = 65, 310, 310
+FIRST_RETRY_S_MAX = 15
 ALERT_END_S = 40
 SOURCE_LAG_S = {"file": 3, "nodes": 2, "service": 2, "host": 8, "srv": 8}
 DNS_SOURCE_REMOVAL_S = 100
@@ -340,7 +343,7 @@ class Oracle:
         if is_refusal or faults.glitch:
             self._last_refusal = now
         limit_s = REFUSAL_RETRY_S_MAX if is_refusal else RETRY_S_MAX
-        retried = now + min(limit_s, 15 + 2 * (now - self._fault_began))
+        retried = now + min(limit_s, FIRST_RETRY_S_MAX + 2 * (now - self._fault_began))
         if is_faulty:
             self.on_trouble(retried - now)
         if faults.refused_values:
@@ -466,7 +469,12 @@ class Oracle:
         if published == bounds.ideal or (is_cname and published and published <= bounds.ideal):
             return
         first_s = SOURCE_LAG_S.get(name.source, 0) + (name.interval or 1) + SLACK_S
+        if name.standby and name.empty_source and not published:
+            first_s += PRIMARY_WAIT_S
         free_from = max(self._leads_from + first_s, balancer.added + first_s, state.blocked_until)
+        if not published:
+            # A first publication withdraws nothing, so it backs off even after a single refusal.
+            free_from = max(free_from, self._last_refusal + FIRST_RETRY_S_MAX)
         limit_s = self._write_s + self._patience_s + (HANDOVER_S if self.needs_handover else 0)
         wrong = {("stuck", v): bounds.forbidden.get(v, LONG_AGO) for v in published - state.held}
         if not (is_cname and published):
