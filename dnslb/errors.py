@@ -7,6 +7,7 @@
     ├── CommandRefused              an operator command was rejected
     │   ├── NotLeader               send it to the leader instead
     │   └── NoLeader                retry after a leader is elected
+    │       └── InstanceStopping    this instance is stopping
     ├── HistoryUnavailable          permanent: no history for the requested time
     ├── LocalError                  temporary: local disk, sockets or permissions
     │   └── StoreError              a change of state was not persisted
@@ -76,6 +77,10 @@ class NotLeader(CommandRefused):
 
 class NoLeader(CommandRefused):
     """The command requires the leader, and no leader is known; nothing was changed."""
+
+
+class InstanceStopping(NoLeader):
+    """This instance is stopping and changed nothing; in a cluster, its successor may take over."""
 
 
 class CommandInDoubt(CommandRefused):

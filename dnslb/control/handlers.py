@@ -57,6 +57,7 @@ from dnslb.errors import (
     CommandRefused,
     DnslbError,
     HistoryUnavailable,
+    InstanceStopping,
     InvalidValue,
     NoLeader,
     NotLeader,
@@ -512,6 +513,8 @@ class ControlHandlers:
         return Response(200, _with_checkpoints(parts), headers=self._headers())
 
     def _leader_error(self, error: NoLeader | NotLeader) -> Response:
+        if isinstance(error, InstanceStopping):
+            return self._error(409, str(error))
         if isinstance(error, NoLeader):
             return self._error(503, str(error), kind="no-leader")
         leader = {"id": error.leader_id, "address": error.leader_address}

@@ -15,7 +15,7 @@ import trio
 
 from dnslb.control.handlers import WATCHERS_MAX, ControlHandlers
 from dnslb.control.serializers import RoundTripLookup
-from dnslb.errors import CommandRefused
+from dnslb.errors import CommandRefused, InstanceStopping
 from dnslb.model.cluster import ClusterView
 from dnslb.model.current_time import Now
 from dnslb.model.monitor import Monitor
@@ -237,6 +237,14 @@ async def test_refused_command_returns_409_with_message() -> None:
     )
     shown.answer = CommandReply(False, ("not within the time",))
     assert (await ask(shown, "/v1/commands", {"kind": "sync"}))[0] == 409
+
+
+async def test_command_to_a_stopping_instance_is_refused_with_409() -> None:
+    shown = Shown(STATUS, answer=InstanceStopping("this instance is stopping"))
+    assert await ask(shown, "/v1/commands", {"kind": "sync"}) == (
+        409,
+        {"error": "this instance is stopping", "kind": "refused"},
+    )
 
 
 async def test_command_without_leader_returns_503() -> None:

@@ -25,7 +25,7 @@ from dnslb.daemon.commands.outcome import (
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
-from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, WaitInterrupted
+from dnslb.errors import CommandInDoubt, CommandRefused, InstanceStopping, WaitInterrupted
 from dnslb.model.command_stamp import Stamp, earliest
 from dnslb.model.current_time import Now
 from dnslb.model.endpoint_input_parsing import normalize_selector
@@ -210,7 +210,7 @@ class DaemonOperations:
 
     async def _submit(self, command: Command) -> RespondToCommand:
         if self.stopping:
-            raise NoLeader("this instance is stopping; nothing was changed")
+            raise InstanceStopping("this instance is stopping; nothing was changed")
         if len(self._waiting) >= COMMANDS_MAX:
             raise CommandRefused(
                 f"the command was not run because {COMMANDS_MAX} commands are already pending; "
