@@ -162,7 +162,7 @@ async def test_proxy_environment_variables_are_honored(
     async with serving(tmp_path) as world:
         assert await world.client().read(ObjectKind.LEASE, NAME) is None
         away = world.place.kubeconfig("a", {"token": "t"}, server="https://k8s.example.org")
-        with pytest.raises(KubernetesTemporary, match="proxy"):
+        with pytest.raises(KubernetesTemporary, match=r"connect to the proxy at 127\.0\.0\.1:1 "):
             await world.client(away).read(ObjectKind.LEASE, NAME)
         monkeypatch.setenv("HTTPS_PROXY", "http://kim:s3cret@a:b")
         with pytest.raises(ConfigError, match="HTTPS_PROXY: expected a URL"):

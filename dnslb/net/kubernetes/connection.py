@@ -27,6 +27,7 @@ from urllib3.exceptions import (
     ConnectTimeoutError,
     HTTPError,
     NewConnectionError,
+    ProxyError,
     SSLError,
     TimeoutError as LateError,
 )
@@ -485,10 +486,13 @@ def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
             f"{one_line(str(error))} It must be signed by the CA in the kubeconfig or service "
             "account."
         ) from error
-    if isinstance(error, NewConnectionError) and isinstance(cause := error.__cause__, OSError):
+    peer, failure = "the API server", error
+    if isinstance(error, ProxyError):
+        peer, failure, what = "the proxy", error.original_error, f"{what} through the proxy"
+    if isinstance(failure, NewConnectionError) and isinstance(cause := failure.__cause__, OSError):
         # urllib3's own message contains the repr of its connection object.
         raise KubernetesTemporary(
-            f"Cannot connect to the API server at {error.conn.host}:{error.conn.port} for the "
+            f"Cannot connect to {peer} at {failure.conn.host}:{failure.conn.port} for the "
             f"{call}: {one_line(cause.strerror or str(cause))}"
         ) from error
     sentence = f"{what}: {_plain_reason(error)}"
