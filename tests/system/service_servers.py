@@ -202,6 +202,12 @@ class Server:
         assert self._process is not None
         os.killpg(self._process.pid, number)
 
+    def freeze(self) -> None:
+        """Send SIGSTOP, and wait for it to take effect: until then, a thread can still respond."""
+        assert self._process is not None
+        self.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
     def stop(self) -> None:
         if self._process is not None:
             with contextlib.suppress(ProcessLookupError):

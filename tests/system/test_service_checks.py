@@ -78,7 +78,7 @@ async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
         logged = (await settled_log(server))[before:]
         assert len(logged) == CHECKS * LINES_PER_CHECK[scheme], logged[:6]
 
-        server.send_signal(signal.SIGSTOP)
+        server.freeze()
         assert (await checker.check(0.5)).reason.kind == "timeout"
         server.send_signal(signal.SIGCONT)
         await checker.until(SUCCESS)
