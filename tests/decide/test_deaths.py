@@ -378,11 +378,13 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
 
     world = living(named(WWW), named(API))
     die(world, "192.0.2.1")
-    assert told(world) == [f"192.0.2.1 in {API} and {WWW} failed and was withdrawn from DNS"]
-    die(world, "192.0.2.2")
+    cause = "Last check of 192.0.2.1: connection refused"
     assert told(world) == [
-        f"4 of 6 endpoints in {API} and {WWW} (all at site fra) failed and were withdrawn from DNS"
+        f"192.0.2.1 in {API} and {WWW} failed and was withdrawn from DNS. {cause}"
     ]
+    die(world, "192.0.2.2")
+    failed = f"4 of 6 endpoints in {API} and {WWW} (all at site fra) failed"
+    assert told(world) == [f"{failed} and were withdrawn from DNS. {cause}"]
     assert {row.kind for row in world.status.attention if row.part_of} == {"degraded", "site-down"}
 
 

@@ -77,7 +77,8 @@ def build_outage_alert(
         sentence += f"{link} no healthy {lost[0]} address for {_list_names(halved)}"
     next_step, facts = _next_step(outage, waiting)
     # These outages are notified, so their text must be enough to act on.
-    urgent = [views[name] for name in _shown_names(outage.down or waiting.held)]
+    at_a_site = outage.names if len(outage.sites) == 1 and any(outage.sites) else ()
+    urgent = [views[name] for name in _shown_names(outage.down or waiting.held or at_a_site)]
     if urgent and urgent[0].failure:
         sentence += f". Last check of {urgent[0].failure}"
     if spare := next((view for view in urgent if view.overridden_up), None):
