@@ -7,16 +7,11 @@ from typing import Protocol, TypeVar
 
 from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.errors import ProviderError
-from dnslb.model.availability import Timelines
-from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView
+from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.current_time import Now
-from dnslb.model.health import Report
-from dnslb.model.lease import FencingToken, Lease, Takeover
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.readiness import ConditionResult
-from dnslb.model.records import (
+from dnslb.model.dns.readiness import ConditionResult
+from dnslb.model.dns.records import (
     Capabilities,
     ExpectedRRset,
     Plan,
@@ -25,8 +20,13 @@ from dnslb.model.records import (
     WriteReceipt,
     ZoneReading,
 )
-from dnslb.model.status import NO_FACTS, AlertFacts, ChangeView, LogEntry, Severity, Status
-from dnslb.model.stored_state import StateChange, StoredState
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply, ClusterView
+from dnslb.model.election.lease import FencingToken, Lease, Takeover
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.views.status import NO_FACTS, AlertFacts, ChangeView, LogEntry, Severity, Status
+from dnslb.model.votes.availability import Timelines
+from dnslb.model.votes.health import Report
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl import streams
+from dnslbctl.text import streams
 
 if TYPE_CHECKING:
     from dnslbctl.cli import Invocation
@@ -75,9 +75,10 @@ def _dispatch(call: Invocation) -> int:
         verb = cli.find_command(call.verb)
         print(help_text.help_for(verb) if verb else help_text.overview())
         return 0
-    from dnslbctl import commands, output  # noqa: PLC0415 - help and usage need neither
     from dnslbctl.client import Failed  # noqa: PLC0415
-    from dnslbctl.session import CommandSession  # noqa: PLC0415
+    from dnslbctl.command import commands  # noqa: PLC0415 - help and usage need neither
+    from dnslbctl.connection.session import CommandSession  # noqa: PLC0415
+    from dnslbctl.text import output  # noqa: PLC0415 - help and usage need neither
 
     if call.has("--lb") and call.verb not in cli.LB_COMMANDS:
         sys.stderr.write(f"dnslbctl: warning: {call.verb or 'console'} ignores --lb\n")
@@ -97,7 +98,7 @@ def raftadmin(words: Sequence[str] | None = None) -> int:
 
 
 def _run_raftadmin(words: list[str]) -> int:
-    from dnslbctl.raftadmin import run  # noqa: PLC0415 - as above
+    from dnslbctl.raft.admin import run  # noqa: PLC0415 - as above
 
     return run(words)
 

@@ -357,7 +357,7 @@ def _require_command(name: str) -> CommandSpec:
         return verb
     if name in _DNSLB_COMMANDS:
         raise UsageError(f"unknown command {name!r}; did you mean dnslb {name}?")
-    from dnslbctl import raft_usage  # noqa: PLC0415 - only after a typing mistake
+    from dnslbctl.usage import raft_usage  # noqa: PLC0415 - only after a typing mistake
 
     # "state" and "stats" are more likely to mean "status".
     if raft_usage.canonical_name(name) in raft_usage.COMMANDS.keys() - {"state", "stats"}:

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from dnslbctl import cli
 from dnslbctl.client import Reply
-from dnslbctl.display_terms import OVERRIDE_LABELS
-from dnslbctl.output import sanitize
 from dnslbctl.pages.changes import summarize_address_diff
+from dnslbctl.text.display_terms import OVERRIDE_LABELS
+from dnslbctl.text.output import sanitize
 
 Get = Callable[[str], Reply]
 
@@ -223,7 +223,7 @@ def _arguments(typed: _PartialCommandLine, word: str, get: Get) -> Mapping[str, 
 
 
 def _raft_words(arguments: Sequence[str], get: Get, *, dashed: bool = False) -> dict[str, str]:
-    from dnslbctl.raft_usage import COMMANDS, TEXTS, canonical_name  # noqa: PLC0415 - rare
+    from dnslbctl.usage.raft_usage import COMMANDS, TEXTS, canonical_name  # noqa: PLC0415 - rare
 
     if not arguments:
         return {name.replace("_", "-") if dashed else name: text for name, text in TEXTS.items()}

@@ -5,9 +5,10 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Sequence
 
-from dnslbctl import cli, raft_usage
+from dnslbctl import cli
 from dnslbctl.cli import OPTIONS, PROGRAM, CommandSpec, Option
-from dnslbctl.command_help import COMMAND_HELP
+from dnslbctl.usage import raft_usage
+from dnslbctl.usage.command_help import COMMAND_HELP
 
 GROUPS = (
     (

@@ -9,8 +9,8 @@ import sys
 import threading
 
 from dnslbctl.client import Client, Failed
-from dnslbctl.output import Terminal
 from dnslbctl.pages.status import status_page
+from dnslbctl.text.output import Terminal
 
 _ENTER, _LEAVE = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 """Escape sequences that enter and leave the alternate screen, hiding the cursor meanwhile."""

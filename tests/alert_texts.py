@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from dnslb.model.status import StatusAlert
+from dnslb.model.views.status import StatusAlert
 
 _AUTHORS = ("dnslb.decide", "dnslb.daemon", "dnslb.election", "dnslb.providers")
 _FLAWS = re.compile(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.check_failure_reason import Reason
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.result import CheckResult
 
 

@@ -270,7 +270,7 @@ def test_commands_do_not_load_modules_that_they_need_only_for_annotations() -> N
     modules = [f"dnslbctl.{name}" for name in ("commands", "raftadmin", "watch_mode", *pages)]
     loaded = modules_loaded_by("-c", f"import {', '.join(modules)}")
     assert {*modules} <= loaded
-    assert_none(loaded & {"dnslb.api.messages", "dnslbctl.viewmodel", "dnslbctl.tls"})
+    assert_none(loaded & {"dnslb.api.messages", "dnslbctl.state.viewmodel", "dnslbctl.tls"})
 
 
 def test_raft_leader_loads_the_standard_library_and_the_api_only(tmp_path: Path) -> None:
@@ -350,8 +350,8 @@ def assert_none(offenders: Iterable[str]) -> None:
 CLOCKS = {
     "dnslbctl/client.py": frozenset({"time.monotonic"}),
     "dnslbctl/console/pane_layout.py": frozenset({"time.monotonic"}),
-    "dnslbctl/raftadmin.py": frozenset({"time.strftime"}),
-    "dnslbctl/session.py": frozenset({"time.monotonic"}),
+    "dnslbctl/raft/admin.py": frozenset({"time.strftime"}),
+    "dnslbctl/connection/session.py": frozenset({"time.monotonic"}),
 }
 
 

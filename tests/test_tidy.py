@@ -104,7 +104,7 @@ def test_build_machine_paths_are_flagged(above: str) -> None:
         ("dnslb/net/http_util.py", True),
         ("tests/helpers.py", True),
         ("dnslb/common.py", True),
-        ("dnslb/model/records.py", False),
+        ("dnslb/model/dns/records.py", False),
         ("docs/internals/0007-utilisation.md", False),
     ],
 )

@@ -21,11 +21,11 @@ import trio
 
 from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
 from dnslb.errors import SourceError
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import UNKNOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.response_origin import OriginNote
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.response_origin import OriginNote
+from dnslb.model.votes.health import UNKNOWN, UP, Report
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable

@@ -21,26 +21,26 @@ from pathlib import Path
 import trio
 
 from dnslb import __version__
+from dnslb.advice.check_failures import client_certificate_expiry
 from dnslb.agent.agent import HealthAgent, ResolvedUpstream, UpstreamSession
 from dnslb.agent.options import HELP_PAGE, Options, read_options
 from dnslb.agent.upstream import Upstream
-from dnslb.config.arguments import asks_for_help
-from dnslb.config.client_certificate import read_client_certificate
-from dnslb.config.errors import ProblemCollector
-from dnslb.config.value_parsing import is_world_readable, world_readable_warning
+from dnslb.config.syntax.arguments import asks_for_help
+from dnslb.config.syntax.errors import ProblemCollector
+from dnslb.config.syntax.value_parsing import is_world_readable, world_readable_warning
+from dnslb.config.tables.client_certificate import read_client_certificate
+from dnslb.control.metrics.families import CheckCounters, Counters
+from dnslb.control.metrics.server import LIMITS, make_agent_handler
 from dnslb.errors import InvalidValue, LocalError, leaf_exceptions
-from dnslb.metrics.families import CheckCounters, Counters
-from dnslb.metrics.server import LIMITS, make_agent_handler
-from dnslb.model.http_failure_advice import client_certificate_expiry
 from dnslb.net.clock import Clock, wall_s
-from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.http.server import HttpServer
-from dnslb.net.journald import JournaldFormatter, is_journald_stream, print_error
 from dnslb.net.listeners import bound_port, join_address, open_tcp
-from dnslb.net.log_queue import queued_stderr
-from dnslb.net.sdnotify import SystemdNotifier
+from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit
+from dnslb.net.system.journald import JournaldFormatter, is_journald_stream, print_error
+from dnslb.net.system.log_queue import queued_stderr
+from dnslb.net.system.sdnotify import SystemdNotifier
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context
-from dnslb.sources.prober.checks.http import DAY_S, TrustStore
+from dnslb.sources.prober.checks.web.http import DAY_S, TrustStore
 from dnslb.sources.prober.prober import Prober
 
 REPORT_MAX_AGE_S = 45.0

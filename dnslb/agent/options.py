@@ -12,9 +12,10 @@ from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import urlsplit
 
-from dnslb.config.arguments import read_arguments
-from dnslb.config.errors import FromFlag, ProblemCollector
-from dnslb.config.flag_types import (
+from dnslb.config.help_page_format import HelpPage
+from dnslb.config.syntax.arguments import read_arguments
+from dnslb.config.syntax.errors import FromFlag, ProblemCollector
+from dnslb.config.syntax.flag_types import (
     PATH,
     SWITCH,
     TEXT,
@@ -26,8 +27,7 @@ from dnslb.config.flag_types import (
     repeated,
     text_matching,
 )
-from dnslb.config.help_page_format import HelpPage
-from dnslb.config.raw_and_parsed_values import RawValue, SettingValues, read_value
+from dnslb.config.syntax.raw_and_parsed_values import RawValue, SettingValues, read_value
 from dnslb.errors import InvalidValue
 from dnslb.net.listeners import split_address
 from dnslb.net.tls import TlsFiles

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Sequence
 
 from dnslb import __version__
-from dnslb.config.errors import ConfigProblems, typo_hint
+from dnslb.config.syntax.errors import ConfigProblems, typo_hint
 from dnslb.errors import DnslbError
 
 GC_THRESHOLDS = (10_000, 2, 100)
@@ -55,19 +55,19 @@ COMMAND_MODULES = {
     "run": None,
     "init": "dnslb.cli.init.main",
     "check": "dnslb.cli.check.main",
-    "plan": "dnslb.cli.plan",
-    "simulate": "dnslb.cli.simulate",
-    "replay": "dnslb.cli.replay",
+    "plan": "dnslb.cli.zones.plan",
+    "simulate": "dnslb.cli.history.simulate",
+    "replay": "dnslb.cli.history.replay",
     "demo": "dnslb.cli.demo.main",
     "agent": "dnslb.agent.main",
     "cluster": "dnslb.cli.cluster.main",
-    "pki": "dnslb.cli.pki",
-    "adopt": "dnslb.cli.adopt",
-    "fence": "dnslb.cli.fence_reset",
+    "pki": "dnslb.cli.certificates.pki",
+    "adopt": "dnslb.cli.zones.adopt",
+    "fence": "dnslb.cli.zones.fence_reset",
     "notify": "dnslb.cli.notify_command",
     "config": "dnslb.cli.config_convert",
-    "raft": "dnslb.cli.raft_recover",
-    "completion": "dnslb.cli.completion",
+    "raft": "dnslb.cli.raft.recover",
+    "completion": "dnslb.cli.framework.completion",
 }
 """The module of each command; None for the daemon. Its ``run(argv)`` returns the exit code."""
 
@@ -106,7 +106,7 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _print_error(text: str) -> None:
-    from dnslb.net.journald import print_error  # noqa: PLC0415 - lazy: most commands have none
+    from dnslb.net.system.journald import print_error  # noqa: PLC0415 - lazy: most commands have none
 
     print_error(text, sys.stderr)
 
@@ -127,11 +127,11 @@ def _report_problems(problems: ConfigProblems) -> None:
 def _dispatch(argv: list[str]) -> int:
     first = argv[0] if argv else ""
     if first == "__complete":
-        from dnslb.cli.completion import print_candidates  # noqa: PLC0415 - lazy: only for shells
+        from dnslb.cli.framework.completion import print_candidates  # noqa: PLC0415 - lazy: only for shells
 
         return print_candidates(argv[1:])
     if _HELP.intersection(argv):
-        from dnslb.cli.help_lookup import requested_help  # noqa: PLC0415 - lazy: only for the help
+        from dnslb.cli.framework.help_lookup import requested_help  # noqa: PLC0415 - lazy: only for the help
 
         if (text := requested_help(argv)) is not None:
             print(text)
@@ -160,8 +160,8 @@ def _run_daemon(argv: Sequence[str]) -> int:
     import logging  # noqa: PLC0415 - lazy: help and errors do without these
 
     from dnslb.config.load import load_config  # noqa: PLC0415
-    from dnslb.daemon.logs import set_up_logging  # noqa: PLC0415
-    from dnslb.net.log_queue import queued_stderr  # noqa: PLC0415
+    from dnslb.daemon.observe.logs import set_up_logging  # noqa: PLC0415
+    from dnslb.net.system.log_queue import queued_stderr  # noqa: PLC0415
 
     config = load_config(argv, os.environ, at_start=True)
     with queued_stderr():

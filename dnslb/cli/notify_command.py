@@ -7,10 +7,10 @@ import sys
 from collections.abc import Sequence
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.cli.help_pages import NOTIFY_TEST
-from dnslb.cli.provider_access import load_required_config
+from dnslb.cli.framework.help_pages import NOTIFY_TEST
+from dnslb.cli.framework.provider_access import load_required_config
 from dnslb.config.config import Config
-from dnslb.config.errors import describe_found
+from dnslb.config.syntax.errors import describe_found
 from dnslb.errors import DnslbError
 
 USAGE = NOTIFY_TEST.usage
@@ -30,7 +30,7 @@ def run(argv: Sequence[str]) -> int:
     for warning in config.warnings:
         if ": notify" in warning:
             print(f"dnslb: warning: {warning}", file=sys.stderr)
-    from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - lazy: errors come first
+    from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - lazy: errors come first
 
     if notify.receiver is not None:
         run_async(lambda: _send_test_alert(config))
@@ -55,11 +55,11 @@ async def _send_heartbeat(url: str, receiver: str) -> None:
 
 async def _send_test_alert(config: Config) -> None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
-    from dnslb.daemon.alert_labels import label_of  # noqa: PLC0415 - as above
+    from dnslb.daemon.alerting.labels import label_of  # noqa: PLC0415 - as above
     from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415
     from dnslb.daemon.notify.incidents import Headline, Notification  # noqa: PLC0415
-    from dnslb.model.notified_incidents import Incident  # noqa: PLC0415
-    from dnslb.model.status import StatusAlert  # noqa: PLC0415
+    from dnslb.model.state.notified_incidents import Incident  # noqa: PLC0415
+    from dnslb.model.views.status import StatusAlert  # noqa: PLC0415
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 
     assert config.notify is not None

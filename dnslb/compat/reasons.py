@@ -2,7 +2,7 @@
 
 These formats carry only text, and release 0.3.0 makes decisions by searching it. The phrases here
 are therefore a wire format: never reword them. Operators read the text of
-`dnslb.model.check_failure_reason`.
+`dnslb.model.checks.check_failure_reason`.
 
     message = ["redirected to " URL ": "] phrase [[": "] cause] detail
 
@@ -15,7 +15,7 @@ import re
 from collections.abc import Mapping
 from functools import lru_cache
 
-from dnslb.model.check_failure_reason import Cause, Reason, ReasonKind, join_cause
+from dnslb.model.checks.check_failure_reason import Cause, Reason, ReasonKind, join_cause
 from dnslb.model.sanitize_text import bounded_message
 
 _PHRASES: Mapping[ReasonKind, str] = {

@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 
 from msgspec import UNSET, UnsetType
 
-from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
-from dnslb.model.merge_discovered_endpoints import Target
+from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.balancers.provider_suffix_rules import ZoneHolder
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import CommandRecord
-from dnslb.model.provider_suffix_rules import ZoneHolder
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import (
+from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     HeldWithdrawals,

@@ -6,9 +6,9 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal, NamedTuple
 
-from dnslb.config.arguments import CONFIG_FLAG, format_flag
 from dnslb.config.config import FLAGS_BY_NAME
-from dnslb.config.flag_types import Flag
+from dnslb.config.syntax.arguments import CONFIG_FLAG, format_flag
+from dnslb.config.syntax.flag_types import Flag
 
 COLUMNS = 80
 _HEAD_WIDTH_MAX = 22

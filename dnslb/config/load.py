@@ -19,13 +19,6 @@ from dnslb.config.config import (
     KubernetesConfig,
     RaftConfig,
 )
-from dnslb.config.errors import Problem, ProblemCollector
-from dnslb.config.flag_types import Address, is_host_name, is_loopback
-from dnslb.config.guard_table import read_guard
-from dnslb.config.http_options import secrets_in_headers
-from dnslb.config.loadbalancers import LoadBalancerReader
-from dnslb.config.notify import NotifyConfig, read_notify
-from dnslb.config.octodns_table import OctodnsTable, read_octodns
 from dnslb.config.precedence import gather_values
 from dnslb.config.providers import (
     ProviderParts,
@@ -34,13 +27,20 @@ from dnslb.config.providers import (
     read_providers,
     with_providers,
 )
-from dnslb.config.raw_and_parsed_values import SettingValues
-from dnslb.config.table_keys import DEFAULT_KEYS, read_keys
-from dnslb.config.toml import FromFile
+from dnslb.config.syntax.errors import Problem, ProblemCollector
+from dnslb.config.syntax.flag_types import Address, is_host_name, is_loopback
+from dnslb.config.syntax.raw_and_parsed_values import SettingValues
+from dnslb.config.syntax.toml import FromFile
+from dnslb.config.tables.guard_table import read_guard
+from dnslb.config.tables.http_options import secrets_in_headers
+from dnslb.config.tables.loadbalancers import LoadBalancerReader
+from dnslb.config.tables.notify import NotifyConfig, read_notify
+from dnslb.config.tables.octodns_table import OctodnsTable, read_octodns
+from dnslb.config.tables.table_keys import DEFAULT_KEYS, read_keys
 from dnslb.config.validation import validate_settings
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.net.file_io_timeouts import call_with_timeout
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.net.system.file_io_timeouts import call_with_timeout
 
 SYSTEM_SOCKETS = Path("/run/dnslb")
 SYSTEM_STATE = Path("/var/lib/dnslb")
@@ -119,7 +119,7 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
     # Ignore errors, because the daemon reports an unusable Raft directory at startup.
     with contextlib.suppress(OSError):
         if not call_with_timeout((directory / name).exists):
-            from dnslb.election.raft.sibling_directories import previous_member_id  # noqa: PLC0415
+            from dnslb.election.raft.storage.sibling_directories import previous_member_id  # noqa: PLC0415
 
             earlier = call_with_timeout(partial(previous_member_id, directory, str(address)))
     if earlier is not None:

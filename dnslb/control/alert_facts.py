@@ -6,7 +6,7 @@ from collections.abc import Container
 
 from dnslb.api import legacy_text, messages
 from dnslb.api.codec import to_time
-from dnslb.model.status import NO_FACTS, StatusAlert
+from dnslb.model.views.status import NO_FACTS, StatusAlert
 
 
 def alert_message(row: StatusAlert) -> messages.Attention:

@@ -8,8 +8,8 @@ from itertools import islice
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.text import join_limited, plural
-from dnslb.model.health import DOWN
-from dnslb.model.status import LoadBalancerView, Status
+from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.votes.health import DOWN
 
 _SHOWN_MAX = 3
 

@@ -15,14 +15,14 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.compat.address_override_encoding import decode_subject
 from dnslb.control.serializers import VoteLookup
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.site_names import site_in, to_subject
 from dnslb.model.cname import is_target
 from dnslb.model.current_time import Now
-from dnslb.model.drain_safety import DrainRemainder, classify_remainder
-from dnslb.model.endpoint_input_parsing import normalize_selector
 from dnslb.model.names import name_spellings, plain_name, to_qualified_name
 from dnslb.model.operator_commands import Command, Cordon
-from dnslb.model.site_names import site_in, to_subject
-from dnslb.model.status import EndpointView, LoadBalancerView, Status
+from dnslb.model.views.drain_safety import DrainRemainder, classify_remainder
+from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
 
 SHOWN_MAX = 5
 _ADDRESSES_MAX = 6

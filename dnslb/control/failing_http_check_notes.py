@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import DOWN
-from dnslb.model.monitor import HTTP_PORTS, Monitor
-from dnslb.model.status import LoadBalancerView, Status
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
+from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.votes.health import DOWN
 
 _HOSTS_SHOWN_MAX = 3
 _RATE_LIMIT = (

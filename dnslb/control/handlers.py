@@ -62,10 +62,10 @@ from dnslb.errors import (
     NoLeader,
     NotLeader,
 )
-from dnslb.model.cluster import Backup
+from dnslb.model.election.cluster import Backup
 from dnslb.model.names import plain_name, to_qualified_name
 from dnslb.model.operator_commands import CommandReply
-from dnslb.model.status import LoadBalancerView, LogEntry, Status
+from dnslb.model.views.status import LoadBalancerView, LogEntry, Status
 from dnslb.net.clock import Clock, mono_s
 from dnslb.net.http.messages import EVENTS, HttpError, Response, Routes, ServerRequest
 from dnslb.net.listeners import PeerIdentity

@@ -13,8 +13,8 @@ from dnslb.api import codec
 from dnslb.api.codec import Malformed
 from dnslb.api.text import without_joiners
 from dnslb.errors import InvalidValue
-from dnslb.model.cluster import ClusterCommand
 from dnslb.model.command_stamp import Stamp
+from dnslb.model.election.cluster import ClusterCommand
 from dnslb.model.operator_commands import COMMAND_KINDS, Command, CommandKind
 
 TEXT_LENGTH_MAX = 1000

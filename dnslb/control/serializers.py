@@ -23,16 +23,14 @@ from dnslb.compat.address_override_encoding import encode_subject
 from dnslb.control.alert_facts import linked_alert_message
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
-from dnslb.model.availability import AvailabilityStats
-from dnslb.model.cluster import ClusterView
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.exec_check import EXEC, NOT_RUN_BY_AGENTS
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
-from dnslb.model.endpoint_input_parsing import normalize_selector
-from dnslb.model.exec_check import EXEC, NOT_RUN_BY_AGENTS
-from dnslb.model.health import UNKNOWN, Report
-from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.monitor import Monitor
+from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Approval, Cordon, Override, Pause
-from dnslb.model.status import (
+from dnslb.model.views.status import (
     AgentView,
     ChangeView,
     Decision,
@@ -43,6 +41,8 @@ from dnslb.model.status import (
     Status,
     ZoneView,
 )
+from dnslb.model.votes.availability import AvailabilityStats
+from dnslb.model.votes.health import UNKNOWN, Report
 
 TROUBLED_MAX = 20
 OVERRIDES_MAX = 20

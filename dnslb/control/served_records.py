@@ -11,9 +11,9 @@ from typing import NamedTuple
 from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.control.client_impact import client_impact
-from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import NO_PROVIDER, LoadBalancerView, Status, ZoneView
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.views.status import NO_PROVIDER, LoadBalancerView, Status, ZoneView
 
 NAMES_MAX = 20
 

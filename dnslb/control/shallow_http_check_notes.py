@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dnslb.model.auto_checks import is_options_check
-from dnslb.model.health import UP, Report
-from dnslb.model.monitor import HTTP_PROTOCOLS
-from dnslb.model.response_origin_advice import (
+from dnslb.advice.response_origin import (
     PassingCheck,
     summarize_origins,
     unreached_applications,
 )
-from dnslb.model.status import LoadBalancerView, Status
+from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS
+from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.votes.health import UP, Report
 
 
 def origin_notes(status: Status, view: LoadBalancerView) -> list[str]:

@@ -25,10 +25,10 @@ from dnslb.control.history.load_recent_changes import (
 )
 from dnslb.control.serializers import InstanceInfo, VoteLookup, status_message
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
-from dnslb.model.cluster import ClusterView, MemberView
+from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.current_time import Now
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.status import AgentView, EndpointView, LoadBalancerView, LogEntry, Status
+from dnslb.model.election.cluster import ClusterView, MemberView
+from dnslb.model.views.status import AgentView, EndpointView, LoadBalancerView, LogEntry, Status
 from dnslb.net.clock import Clock
 from dnslb.ports import Cluster, Operations
 

@@ -21,12 +21,12 @@ from dnslb.control.serializers import (
 from dnslb.control.served_records import served_addresses
 from dnslb.control.shallow_http_check_notes import origin_notes
 from dnslb.errors import HistoryUnavailable
+from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
-from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import qualify_name
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import ChangeView, LoadBalancerView, Status, ZoneView
+from dnslb.model.views.status import ChangeView, LoadBalancerView, Status, ZoneView
 
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 CHANGES_MAX = 20

@@ -17,8 +17,8 @@ from typing import Protocol
 
 import trio
 
-from dnslb.daemon.event_log import EventLog
-from dnslb.daemon.monitor_list_writer import MonitorListWorker
+from dnslb.daemon.endpoints.monitor_list_writer import MonitorListWorker
+from dnslb.daemon.observe.event_log import EventLog
 from dnslb.daemon.publish.zone_worker import WorkerContext, ZoneFinder, ZoneWorker
 from dnslb.decide.events_and_actions import (
     Action,
@@ -49,13 +49,13 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
 )
 from dnslb.errors import StoreError, StoreUncertain
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.balancers.provider_suffix_rules import Naming
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.health import Report
-from dnslb.model.merge_discovered_endpoints import DiscoveredTargets
-from dnslb.model.provider_suffix_rules import Naming
-from dnslb.model.records import ExpectedRRset, RRsetKey
-from dnslb.model.status import Status
+from dnslb.model.dns.records import ExpectedRRset, RRsetKey
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import Status
+from dnslb.model.votes.health import Report
 from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import Elector, StateStore, Verifier
 

@@ -11,17 +11,17 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
+from dnslb.control.metrics.families import CheckCounters, Counters
 from dnslb.daemon import factory
-from dnslb.daemon.endpoint_cert_alerts import ExpiringCertificates
-from dnslb.daemon.shallow_http_check_alerts import ResponseOriginAlerts
-from dnslb.daemon.shallow_service_check_alerts import ServiceCheckNotices
-from dnslb.decide.balancer import find_override
-from dnslb.metrics.families import CheckCounters, Counters
-from dnslb.model.decision_settings import Settings
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.daemon.alerting.endpoint_cert_alerts import ExpiringCertificates
+from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerts
+from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckNotices
+from dnslb.decide.selection.balancer import find_override
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts, Deliver, MonitorListStore, Source

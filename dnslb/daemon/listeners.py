@@ -1,6 +1,6 @@
 """The daemon's listeners: the metrics port, the control socket and the Raft port.
 
-The request handlers are in `dnslb.metrics`, `dnslb.control` and `dnslb.election.raft`.
+The request handlers are in `dnslb.control.metrics`, `dnslb.control` and `dnslb.election.raft`.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from dnslb.api.codec import to_time
 from dnslb.config.config import Config, RaftConfig
 from dnslb.control.access_policy import AccessPolicy
 from dnslb.control.handlers import ControlHandlers
+from dnslb.control.metrics.families import BuildInfo, Counters
+from dnslb.control.metrics.server import LIMITS as METRICS_LIMITS, NotReady, make_handler
 from dnslb.control.serializers import (
     HttpStatusLookup,
     InstanceInfo,
@@ -28,10 +30,8 @@ from dnslb.control.serializers import (
 )
 from dnslb.control.server import ControlServer, make_remote_server
 from dnslb.control.watch import ForwardToLeader
-from dnslb.metrics.families import BuildInfo, Counters
-from dnslb.metrics.server import LIMITS as METRICS_LIMITS, NotReady, make_handler
-from dnslb.model.lease import Lease
-from dnslb.model.status import Severity
+from dnslb.model.election.lease import Lease
+from dnslb.model.views.status import Severity
 from dnslb.net.clock import Clock, mono_s, wall_s
 from dnslb.net.http.server import HttpServer
 from dnslb.net.http.server_connection import OnRefused, RejectionReason

@@ -23,12 +23,12 @@ import trio
 from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader, supervisor_status
-from dnslb.decide import explanations
+from dnslb.decide.status import explanations
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
-from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit, return_freed_memory
-from dnslb.net.file_io_timeouts import BackgroundCall
-from dnslb.net.log_queue import drain_stderr
-from dnslb.net.sdnotify import SystemdNotifier
+from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit, return_freed_memory
+from dnslb.net.system.file_io_timeouts import BackgroundCall
+from dnslb.net.system.log_queue import drain_stderr
+from dnslb.net.system.sdnotify import SystemdNotifier
 
 log = logging.getLogger(__name__)
 

@@ -15,17 +15,17 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import FLAGS, Config
-from dnslb.config.errors import ConfigProblems
-from dnslb.config.value_parsing import Secret
-from dnslb.daemon.alerts import CONFIG_REFUSED
+from dnslb.config.syntax.errors import ConfigProblems
+from dnslb.config.syntax.value_parsing import Secret
+from dnslb.daemon.alerting.registry import CONFIG_REFUSED
 from dnslb.daemon.instance import Instance
-from dnslb.daemon.logs import set_up_logging
-from dnslb.decide import explanations
+from dnslb.daemon.observe.logs import set_up_logging
+from dnslb.decide.status import explanations
 from dnslb.errors import DnslbError
-from dnslb.model.cluster import ClusterView
+from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import CommandReply
-from dnslb.model.status import Status
-from dnslb.net.sdnotify import SystemdNotifier
+from dnslb.model.views.status import Status
+from dnslb.net.system.sdnotify import SystemdNotifier
 
 _RESTART_REQUIRED = "this takes effect after a restart"
 _REJECTED = "reload rejected; the previous configuration is still active"

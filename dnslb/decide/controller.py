@@ -15,8 +15,6 @@ from itertools import islice
 from typing import TypeVar
 
 from dnslb.api.legacy_text import change_event
-from dnslb.decide import explanations
-from dnslb.decide.balancer_set import BalancerSet
 from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.event_loop_stalls import StallTracker
 from dnslb.decide.events_and_actions import (
@@ -49,32 +47,34 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
     ZonesPossiblyChanged,
 )
-from dnslb.decide.peer_changes import changes_between
-from dnslb.decide.provider_results import ProviderResults
-from dnslb.decide.rejection_expiry import lapsed_rejections
-from dnslb.decide.removed_addresses import with_removed_endpoints
-from dnslb.decide.startup_gate import StartupGate
+from dnslb.decide.guard.startup_gate import StartupGate
+from dnslb.decide.health.removed_addresses import with_removed_endpoints
+from dnslb.decide.health.votes import AgentTracker
+from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.command_order import accept_in_order
 from dnslb.decide.state.discovered import DiscoveredEndpoints
 from dnslb.decide.state.operator_commands import CommandContext
 from dnslb.decide.state.ownership_after_migration import RelocatedOwnership
 from dnslb.decide.state.store_client import CommandResult, StoreClient
-from dnslb.decide.status_builder import FencedOutLease, StatusBuilder
-from dnslb.decide.votes import AgentTracker
-from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
+from dnslb.decide.status import explanations
+from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
+from dnslb.decide.writes.peer_changes import changes_between
+from dnslb.decide.writes.provider_results import ProviderResults
+from dnslb.decide.writes.rejection_expiry import lapsed_rejections
+from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.errors import CommandRefused
-from dnslb.model.auto_checks import AutoChecks
+from dnslb.model.balancers.auto_checks import AutoChecks
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.health import LONG_STALL_S
-from dnslb.model.lease import Lease
-from dnslb.model.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.dns.records import Failure
+from dnslb.model.election.lease import Lease
 from dnslb.model.operator_commands import ANY_SCOPE
-from dnslb.model.records import Failure
-from dnslb.model.status import Status
-from dnslb.model.stored_state import Checkpoint
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import Checkpoint
+from dnslb.model.views.status import Status
+from dnslb.model.votes.health import LONG_STALL_S
 
 _DETECTIONS_LOGGED_MAX = 20
 """The most auto-detected checks that are logged per pass."""

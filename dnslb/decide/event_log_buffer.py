@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dnslb.decide.events_and_actions import Action, Log
 from dnslb.model.current_time import Now
-from dnslb.model.records import Failure
-from dnslb.model.status import LogEntry
+from dnslb.model.dns.records import Failure
+from dnslb.model.views.status import LogEntry
 
 _REFUSAL_LOG_INTERVAL_S = 300.0
 """The minimum time between two log entries for the same repeated refusal."""

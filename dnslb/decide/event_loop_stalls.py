@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dnslb.decide import explanations
 from dnslb.decide.event_log_buffer import EventLogBuffer
+from dnslb.decide.status import explanations
 from dnslb.model.current_time import Now
-from dnslb.model.health import LONG_STALL_S, STALL_S
+from dnslb.model.votes.health import LONG_STALL_S, STALL_S
 
 _STALL_LOG_INTERVAL_S = 60.0
 """The minimum time between log entries for short stalls, which can occur every second.

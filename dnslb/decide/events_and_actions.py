@@ -10,13 +10,9 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from dnslb.model.decision_settings import Settings
-from dnslb.model.health import Report
-from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.merge_discovered_endpoints import DiscoveredTargets
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.operator_commands import Command
-from dnslb.model.records import (
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.dns.records import (
     ExpectedRRset,
     Failure,
     Plan,
@@ -25,8 +21,12 @@ from dnslb.model.records import (
     VerificationReport,
     WriteOutcome,
 )
-from dnslb.model.status import LogEntry, Status
-from dnslb.model.stored_state import StateChange, StoredState
+from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.operator_commands import Command
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.views.status import LogEntry, Status
+from dnslb.model.votes.health import Report
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from dnslb.model.lease import FencingToken
+from dnslb.model.election.lease import FencingToken
+from dnslb.model.election.successor_probe_messages import ProbeReply, ProbeRequest
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.successor_probe_messages import ProbeReply, ProbeRequest
 from dnslb.ports import Alerts
 
 Perform = Callable[[Command, float], Awaitable[CommandReply]]

@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from dnslb.model.successor_probe_messages import ProbeReply
+from dnslb.model.election.successor_probe_messages import ProbeReply
 from dnslb.net.backoff import Backoff
 
 SUCCESSES_MIN, SUCCESSES_MAX = 2, 10

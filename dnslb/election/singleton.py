@@ -36,10 +36,16 @@ from dnslb.election.state_directory import (
     stamp_at,
 )
 from dnslb.errors import StoreError
-from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Lease, next_epoch, next_run_nonce
-from dnslb.model.stored_state import StateChange, StoredState
+from dnslb.model.election.lease import (
+    NOBODYS_EPOCH,
+    FencingToken,
+    Lease,
+    next_epoch,
+    next_run_nonce,
+)
+from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.net.clock import Clock
-from dnslb.net.file_io_timeouts import sync_directory
+from dnslb.net.system.file_io_timeouts import sync_directory
 from dnslb.ports import PublishLease, PublishState
 
 VALUE_BYTES_MAX = 64 * 1024 * 1024

@@ -27,11 +27,11 @@ from dnslb.compat.stored_state import (
     is_auto_check_source,
 )
 from dnslb.errors import StoreError
-from dnslb.model.merge_discovered_endpoints import Target
-from dnslb.model.notified_incidents import Incident
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import (
+from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.state.stored_state import (
     Checkpoint,
     ConfigDigests,
     GuardMemory,

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from dnslb.errors import LocalError
-from dnslb.net.file_io_timeouts import call_with_timeout, check_can_create, sync_directory
+from dnslb.net.system.file_io_timeouts import call_with_timeout, check_can_create, sync_directory
 
 LOCK_NAME = "lock"
 REPLACED_SUFFIX = ".replaced"

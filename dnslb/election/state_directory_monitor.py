@@ -25,7 +25,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import CommandRefused, LocalError
-from dnslb.model.lease import Lease
+from dnslb.model.election.lease import Lease
 from dnslb.ports import Alerts, Elector, PublishLease
 
 CHECK_EVERY_S = 1.0

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from dnslb.journal.line_format import (
+from dnslb.journal.codec.line_format import (
     AgentsLine,
     AlertListLine,
     AnyLine,

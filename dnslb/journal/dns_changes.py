@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import Committed, StateLoaded
-from dnslb.decide.peer_changes import changes_between
-from dnslb.journal.input_codec import EventReader, is_cluster_settings
-from dnslb.journal.line_format import (
+from dnslb.decide.writes.peer_changes import changes_between
+from dnslb.journal.codec.input_codec import EventReader, is_cluster_settings
+from dnslb.journal.codec.line_format import (
     AnyLine,
     DnsChangeLine,
     HeaderLine,
@@ -15,11 +15,11 @@ from dnslb.journal.line_format import (
     SettingsLine,
     StoredStateLine,
 )
-from dnslb.journal.output_codec import OPEN
+from dnslb.journal.codec.output_codec import OPEN
 from dnslb.journal.reader import JournalFile, read_lines
-from dnslb.model.records import Plan, RRsetKey
-from dnslb.model.status import ChangeView
-from dnslb.model.stored_state import Checkpoint
+from dnslb.model.dns.records import Plan, RRsetKey
+from dnslb.model.state.stored_state import Checkpoint
+from dnslb.model.views.status import ChangeView
 
 
 class ChangeCollector:

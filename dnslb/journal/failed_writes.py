@@ -11,7 +11,7 @@ import msgspec
 
 from dnslb.decide.events_and_actions import LeaseChanged
 from dnslb.decide.zones.failure_backoff import REFUSED_S_MAX
-from dnslb.journal.line_format import (
+from dnslb.journal.codec.line_format import (
     AnyLine,
     DnsChangeLine,
     EventBatchLine,
@@ -20,7 +20,7 @@ from dnslb.journal.line_format import (
     InputLine,
 )
 from dnslb.journal.reader import JournalFile, read_lines
-from dnslb.model.records import Failure, Plan, RRsetKey
+from dnslb.model.dns.records import Failure, Plan, RRsetKey
 
 log = logging.getLogger(__name__)
 

@@ -9,8 +9,8 @@ import math
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from dnslb.model.monitor import Monitor
-from dnslb.model.status import ChangeView
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.views.status import ChangeView
 from dnslb.sources.prober.monitor_state import APART_S
 
 WRITES_MAX = 20

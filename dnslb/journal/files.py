@@ -20,8 +20,8 @@ from contextlib import suppress
 from io import BufferedIOBase
 from pathlib import Path
 
-from dnslb.journal.line_format import CorruptLine
-from dnslb.net.file_io_timeouts import sync_directory
+from dnslb.journal.codec.line_format import CorruptLine
+from dnslb.net.system.file_io_timeouts import sync_directory
 
 DIRECTORY = "journal"
 _NAME = re.compile(r"(\d{8})\.jsonl(\.gz)?")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dnslb.journal.line_format import (
+from dnslb.journal.codec.line_format import (
     AnyLine,
     CorruptionMarker,
     InputLine,
@@ -15,9 +15,9 @@ from dnslb.journal.line_format import (
     LoadBalancerRemovedLine,
 )
 from dnslb.journal.reader import JournalFile, read_lines
-from dnslb.model.availability import StateTransition, Timelines
-from dnslb.model.health import VerdictState
-from dnslb.model.status import LoadBalancerState
+from dnslb.model.views.status import LoadBalancerState
+from dnslb.model.votes.availability import StateTransition, Timelines
+from dnslb.model.votes.health import VerdictState
 
 _HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
     "healthy": "up",

@@ -13,14 +13,19 @@ from pathlib import Path
 
 from dnslb.api.codec import to_time
 from dnslb.errors import HistoryUnavailable
+from dnslb.journal.codec.line_format import (
+    CorruptionMarker,
+    InputLine,
+    LoadBalancerLine,
+    LogEntryLine,
+)
 from dnslb.journal.dns_changes import ChangeCollector
 from dnslb.journal.health_timeline import TimelineReader
-from dnslb.journal.line_format import CorruptionMarker, InputLine, LoadBalancerLine, LogEntryLine
 from dnslb.journal.reader import JournalFile, all_files, files_since, read_lines
 from dnslb.journal.reconstruct import ReconstructedState
-from dnslb.model.availability import Timelines
 from dnslb.model.current_time import Now
-from dnslb.model.status import ChangeView, LogEntry, Status
+from dnslb.model.views.status import ChangeView, LogEntry, Status
+from dnslb.model.votes.availability import Timelines
 
 _PAUSE_S = 1.0
 """dnslb is assumed to have been running for this many seconds after a process's last

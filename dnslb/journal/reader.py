@@ -9,8 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dnslb.errors import HistoryUnavailable
-from dnslb.journal.files import list_journal_files, read_raw_lines
-from dnslb.journal.line_format import (
+from dnslb.journal.codec.line_format import (
     AnyLine,
     CorruptionMarker,
     CorruptLine,
@@ -18,6 +17,7 @@ from dnslb.journal.line_format import (
     UnreadableLine,
     from_bytes,
 )
+from dnslb.journal.files import list_journal_files, read_raw_lines
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.journal.reading")

@@ -16,9 +16,9 @@ from dnslb.decide.events_and_actions import (
     StateLoaded,
     ZoneResultBatch,
 )
-from dnslb.decide.peer_changes import changes_between
-from dnslb.journal.input_codec import EventReader
-from dnslb.journal.line_format import (
+from dnslb.decide.writes.peer_changes import changes_between
+from dnslb.journal.codec.input_codec import EventReader
+from dnslb.journal.codec.line_format import (
     AgentsLine,
     AgentStatusEntry,
     AlertListLine,
@@ -38,15 +38,15 @@ from dnslb.journal.line_format import (
     SnapshotEndLine,
     StoredStateLine,
 )
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.health import Report, Verdict
-from dnslb.model.lease import Lease
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.records import Plan, RRsetKey, VerificationReport
-from dnslb.model.status import (
+from dnslb.model.dns.records import Plan, RRsetKey, VerificationReport
+from dnslb.model.election.lease import Lease
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import StoredState
+from dnslb.model.views.status import (
     AgentView,
     ChangeView,
     Decision,
@@ -56,7 +56,7 @@ from dnslb.model.status import (
     StatusAlert,
     ZoneView,
 )
-from dnslb.model.stored_state import StoredState
+from dnslb.model.votes.health import Report, Verdict
 
 DECISIONS_MAX = 20
 CHANGES_MAX = 1000

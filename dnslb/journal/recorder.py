@@ -19,13 +19,13 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import Action, Event
+from dnslb.journal.codec.line_format import FORMAT, HeaderLine, JournalLine, to_bytes
+from dnslb.journal.codec.output_codec import encode_log_entry
+from dnslb.journal.codec.step_encoder import StepEncoder
 from dnslb.journal.files import JournalFileWriter
-from dnslb.journal.line_format import FORMAT, HeaderLine, JournalLine, to_bytes
-from dnslb.journal.output_codec import encode_log_entry
 from dnslb.journal.queries import JournalArchive
-from dnslb.journal.step_encoder import StepEncoder
 from dnslb.model.current_time import Now
-from dnslb.model.status import LogEntry, Status
+from dnslb.model.views.status import LogEntry, Status
 from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import Alerts
 

@@ -12,9 +12,8 @@ from typing import NamedTuple
 
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import Action, ApplyPlan
-from dnslb.journal.files import file_number
-from dnslb.journal.input_codec import EventReader
-from dnslb.journal.line_format import (
+from dnslb.journal.codec.input_codec import EventReader
+from dnslb.journal.codec.line_format import (
     AnyLine,
     CorruptionMarker,
     InputLine,
@@ -24,9 +23,10 @@ from dnslb.journal.line_format import (
     UnreadableLine,
     to_bytes,
 )
-from dnslb.journal.output_codec import OutputWriter
+from dnslb.journal.codec.output_codec import OutputWriter
+from dnslb.journal.files import file_number
 from dnslb.journal.reader import JournalFile, all_files, read_lines
-from dnslb.model.records import Plan
+from dnslb.model.dns.records import Plan
 
 _PLANS_KEPT = 10_000
 

@@ -10,7 +10,7 @@ import re
 from typing import NamedTuple
 
 from dnslb.errors import InvalidValue
-from dnslb.model.lease import FencingToken
+from dnslb.model.election.lease import FencingToken
 
 _TEXT = re.compile(r"([0-9]{1,18})_([0-9A-Za-z.-]{1,100})_(-?[0-9]{1,18})")
 

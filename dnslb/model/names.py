@@ -5,8 +5,8 @@ escapes are rejected, because no load balancer needs them.
 
 Several providers can host the same zone, for example as two views. Names are then qualified with
 the provider, as in ``www.example.org@outside``, so that each copy is decided, stored and shown
-separately (`dnslb.model.provider_suffix_rules`). Providers only see unqualified ("plain") names
-(`dnslb.daemon.publish.provider_name_mapping`).
+separately (`dnslb.model.balancers.provider_suffix_rules`). Providers only see unqualified ("plain")
+names (`dnslb.daemon.publish.provider_name_mapping`).
 """
 
 from __future__ import annotations

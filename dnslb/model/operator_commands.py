@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple, get_args
 
+from dnslb.model.balancers.site_names import site_in
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.names import name_spellings
-from dnslb.model.site_names import site_in
 
 OverrideKind = Literal["drain", "force-up", "force-down"]
 ANY_SCOPE = ""

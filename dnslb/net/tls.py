@@ -20,8 +20,8 @@ import trio
 
 from dnslb.errors import ConfigError
 from dnslb.net.clock import boot_s
-from dnslb.net.file_io_timeouts import FILE_S_MAX, BackgroundCall, call_with_timeout
 from dnslb.net.pem_diagnosis import find_damage
+from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall, call_with_timeout
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import to_time
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import (
     AUTHORITATIVE,

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 import trio
 
-from dnslb.model.records import ExpectedRRset, RRset, RRsetKey
+from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey
 from dnslb.net.clock import ChangeThrottle, Clock
 from dnslb.ports import Alerts, PublishedRecords
 from dnslb.verify.delegation import DelegationChecker

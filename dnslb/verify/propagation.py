@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.records import (
+from dnslb.model.dns.records import (
     ANSWERED_MAX,
     ConfirmedRRset,
     ExpectedRRset,

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 import trio
 
 from dnslb.errors import ProviderError
+from dnslb.model.dns.records import ExpectedRRset, ServerSerial
 from dnslb.model.names import is_ip_address
-from dnslb.model.records import ExpectedRRset, ServerSerial
 from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.wire import CHAOS
 from dnslb.net.local_address import is_local_address

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from dnslb.model.records import ServedText
+from dnslb.model.dns.records import ServedText
 from dnslb.net.dns.wire import TXT
 from dnslb.verify.dns_query import (
     DnsQueryClient,

@@ -22,27 +22,27 @@ from dnslbctl.client import Failed, Unreached, quote
 from dnslbctl.console.forms import active_overrides, approvals, bulk, membership, overrides, submit
 from dnslbctl.console.forms.base import Form, FormEvaluation
 from dnslbctl.console.forms.preview import UNKNOWN, commands_per_choice, preview_cache_key
-from dnslbctl.console.multiselect import MARKED_MAX
+from dnslbctl.console.panes.multiselect import MARKED_MAX
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
 from dnslbctl.console.rows import CLEAR, PROLONG, RELEASE, REPAIR, RESUME, SYNC
 from dnslbctl.console.screens.form import FormScreen, Propose
 from dnslbctl.console.screens.page import Fetch, Page
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
-from dnslbctl.output import Terminal, sanitize
 from dnslbctl.pages.alerts import rejected_change_ids
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.why import why_page
+from dnslbctl.text.output import Terminal, sanitize
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dnslb.api import messages
     from dnslbctl.console.connection import DaemonConnection
-    from dnslbctl.console.multiselect import MarkedRows
+    from dnslbctl.console.panes.multiselect import MarkedRows
     from dnslbctl.console.rows import RowFormatter
-    from dnslbctl.console.styles import TextStyler
-    from dnslbctl.output import Line
-    from dnslbctl.viewmodel import EndpointRow, Key, ViewModel
+    from dnslbctl.console.terminal.styles import TextStyler
+    from dnslbctl.state.viewmodel import EndpointRow, Key, ViewModel
+    from dnslbctl.text.output import Line
 
 PALETTE = (
     (

@@ -30,17 +30,19 @@ from textual.widgets import Input
 from textual.worker import WorkerFailed
 
 from dnslbctl.client import Broken, Failed, query
-from dnslbctl.console import background, details, row_filter_sort, screen_export
+from dnslbctl.console import background
 from dnslbctl.console.actions import READ_ONLY
-from dnslbctl.console.diff_writer import DiffingDriver
 from dnslbctl.console.help import help_text
 from dnslbctl.console.pane_layout import PAINT_S, PaneLayout
+from dnslbctl.console.panes import details, row_filter_sort
 from dnslbctl.console.screens.page import Page
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
-from dnslbctl.console.toast_race_workaround import ToastNotification
+from dnslbctl.console.terminal import screen_export
+from dnslbctl.console.terminal.diff_writer import DiffingDriver
+from dnslbctl.console.terminal.toast_race_workaround import ToastNotification
 from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
-from dnslbctl.output import sanitize
-from dnslbctl.viewmodel import Key
+from dnslbctl.state.viewmodel import Key
+from dnslbctl.text.output import sanitize
 
 AGES_S = 1.0
 """Seconds between repaints that keep the displayed ages current."""

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from dnslbctl.client import PROBE_S, Client, Refused, Reply
-from dnslbctl.issued_command import IssuedCommand
+from dnslbctl.connection.issued_command import IssuedCommand
 
 T = TypeVar("T")
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from rich.text import Text
 
-from dnslbctl import sparkline
-from dnslbctl.console.styles import TextStyler
+from dnslbctl.console.terminal.styles import TextStyler
+from dnslbctl.text import sparkline
 
 _NAVIGATION_KEYS = (
     ("1 2 3 4 5", "Now, Endpoints, Members, Changes, Events"),

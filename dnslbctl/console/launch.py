@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from dnslbctl.client import Client
 from dnslbctl.console.app import Console
 from dnslbctl.console.connection import DaemonConnection
-from dnslbctl.output import Terminal
+from dnslbctl.text.output import Terminal
 
 GARBAGE_CHECK_OBJECTS = 100_000
 HUNG_UP = 128 + signal.SIGHUP

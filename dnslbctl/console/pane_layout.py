@@ -15,25 +15,27 @@ from textual.containers import Horizontal, Vertical
 from textual.screen import Screen
 from textual.widgets import Label
 
-from dnslbctl.console import background, details, header_content, row_filter_sort, theme
+from dnslbctl.console import background
 from dnslbctl.console.actions import CommandActions
 from dnslbctl.console.columns import AGENT_COLUMNS_MAX, columns
 from dnslbctl.console.connection import DaemonConnection
-from dnslbctl.console.header_text import BarRenderer
-from dnslbctl.console.multiselect import MarkedRows
-from dnslbctl.console.pane_heights import HeightDemand, allocate
+from dnslbctl.console.panes import details, header_content, row_filter_sort
+from dnslbctl.console.panes.header_text import BarRenderer
+from dnslbctl.console.panes.multiselect import MarkedRows
+from dnslbctl.console.panes.pane_heights import HeightDemand, allocate
 from dnslbctl.console.rows import REPAIR, RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.screens.form import FormScreen
-from dnslbctl.console.styles import DARK, TextStyler
+from dnslbctl.console.terminal import theme
+from dnslbctl.console.terminal.styles import DARK, TextStyler
 from dnslbctl.console.widgets.pane import DETAIL_LINES, Pane
 from dnslbctl.console.widgets.rowlist import RowList
 from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.console.widgets.text_input import TextInput
-from dnslbctl.output import Line, Terminal, sanitize
 from dnslbctl.pages.headline import headline
 from dnslbctl.pages.overview import client_impact_lines, overview
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Line, Terminal, sanitize
 
 PAINT_S = 0.2
 """The minimum number of seconds between repaints caused by events."""

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
-from dnslbctl.output import sanitize
-from dnslbctl.quorum import is_reachability_unknown, is_unreachable
-from dnslbctl.viewmodel import EndpointRow, ViewModel
+from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
+from dnslbctl.state.viewmodel import EndpointRow, ViewModel
+from dnslbctl.text.output import sanitize
 
 _AGENTS_MAX = 5
 _ENDPOINTS_MAX = 3

@@ -12,15 +12,15 @@ from dnslb.api import messages
 from dnslb.api.alert_groups import shown_subject
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.codec import from_time
-from dnslbctl import display_terms as words, sparkline
-from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
-from dnslbctl.output import Span, Terminal, sanitize, short_duration, time_left
 from dnslbctl.pages.alerts import rejected_change_ids, root_cause_alerts
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
 from dnslbctl.pages.events import event_message
 from dnslbctl.pages.members import role_of
-from dnslbctl.viewmodel import BalancerModel, EndpointRow, Key, ViewModel
+from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, Key, ViewModel
+from dnslbctl.text import display_terms as words, sparkline
+from dnslbctl.text.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
+from dnslbctl.text.output import Span, Terminal, sanitize, short_duration, time_left
 
 BEHIND_ENTRIES = 100
 """The replication lag, in log entries, at which a member is shown as catching up."""

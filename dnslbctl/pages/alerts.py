@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import MORE, alert_title
-from dnslbctl.display_terms import SEVERITIES, RenderContext
-from dnslbctl.output import Line, Terminal, paragraph, sanitize, since
+from dnslbctl.text.display_terms import SEVERITIES, RenderContext
+from dnslbctl.text.output import Line, Terminal, paragraph, sanitize, since
 
 if TYPE_CHECKING:
     from dnslb.api import messages

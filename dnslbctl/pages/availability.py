@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.text import endpoint_name
-from dnslbctl.display_terms import shared_addresses
-from dnslbctl.output import Cell, Terminal, duration, sanitize, table
+from dnslbctl.text.display_terms import shared_addresses
+from dnslbctl.text.output import Cell, Terminal, duration, sanitize, table
 
 if TYPE_CHECKING:
     from dnslb.api import messages

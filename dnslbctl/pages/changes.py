@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import split_change_reason
-from dnslbctl.display_terms import CHANGES, RenderContext
-from dnslbctl.output import (
+from dnslbctl.text.display_terms import CHANGES, RenderContext
+from dnslbctl.text.output import (
     Line,
     Terminal,
     addresses,

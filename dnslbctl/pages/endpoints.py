@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslb.api.text import endpoint_name
-from dnslbctl import sparkline
-from dnslbctl.display_terms import (
+from dnslbctl.text import sparkline
+from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
     STATES,
     RenderContext,
@@ -16,7 +16,7 @@ from dnslbctl.display_terms import (
     shared_addresses,
     treatment_suffix,
 )
-from dnslbctl.output import (
+from dnslbctl.text.output import (
     Cell,
     Line,
     Span,
@@ -30,7 +30,7 @@ from dnslbctl.output import (
 
 if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.viewmodel import EndpointRow
+    from dnslbctl.state.viewmodel import EndpointRow
 
     Votes = Mapping[str, messages.AgentVote]
 

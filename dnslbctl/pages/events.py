@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dnslb.api.legacy_text import change_in_past_tense
-from dnslbctl.display_terms import event_label
-from dnslbctl.output import Line, Terminal, clock, sanitize
+from dnslbctl.text.display_terms import event_label
+from dnslbctl.text.output import Line, Terminal, clock, sanitize
 
 _SHOWN_FIELDS = ("seq", "at", "kind", "message")
 

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from dnslb.api.alert_kinds import Kind
-from dnslbctl.output import count
 from dnslbctl.pages.alerts import root_cause_alerts
-from dnslbctl.quorum import is_unreachable, voters_of
+from dnslbctl.state.quorum import is_unreachable, voters_of
+from dnslbctl.text.output import count
 
 if TYPE_CHECKING:
     from dnslb.api import messages

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.output import Cell, Line, Terminal, count, duration, sanitize, table
-from dnslbctl.quorum import (
+from dnslbctl.state.quorum import (
     failure_tolerance,
     is_reachability_unknown,
     is_unreachable,
     quorum,
     voters_of,
 )
+from dnslbctl.text.output import Cell, Line, Terminal, count, duration, sanitize, table
 
 if TYPE_CHECKING:
     from dnslb.api import messages

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.display_terms import override_target
-from dnslbctl.output import Terminal, format_expiry, table
+from dnslbctl.text.display_terms import override_target
+from dnslbctl.text.output import Terminal, format_expiry, table
 
 if TYPE_CHECKING:
     from dnslb.api import messages

@@ -5,22 +5,22 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
-from dnslbctl import sparkline
-from dnslbctl.display_terms import OVERRIDE_LABELS, STATES, override_target
-from dnslbctl.failover_times import still_cached
-from dnslbctl.output import addresses, count, sanitize, short_duration, time_left
 from dnslbctl.pages.alerts import describe_held
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
 from dnslbctl.pages.status import addresses_in_dns, describe_failed_addresses, describe_flapping
+from dnslbctl.text import sparkline
+from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATES, override_target
+from dnslbctl.text.failover_times import still_cached
+from dnslbctl.text.output import addresses, count, sanitize, short_duration, time_left
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dnslb.api import messages
-    from dnslbctl.display_terms import RenderContext
-    from dnslbctl.output import Line
-    from dnslbctl.viewmodel import ViewModel
+    from dnslbctl.state.viewmodel import ViewModel
+    from dnslbctl.text.display_terms import RenderContext
+    from dnslbctl.text.output import Line
 
 SHOWN_MAX = 3
 DEAD_S_MIN = 3.0

@@ -8,7 +8,16 @@ from typing import TYPE_CHECKING
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import not_serving
-from dnslbctl.display_terms import (
+from dnslbctl.pages.alerts import (
+    alerts_page,
+    describe_held,
+    held_and_rejected_counts,
+    root_cause_alerts,
+)
+from dnslbctl.pages.changes import last_write, summarize_failover_times
+from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_resolve
+from dnslbctl.pages.members import quorum_summary
+from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
     STATES,
     by_whom,
@@ -16,8 +25,8 @@ from dnslbctl.display_terms import (
     up_count,
     zone_label,
 )
-from dnslbctl.failover_times import failover_times_s, still_cached
-from dnslbctl.output import (
+from dnslbctl.text.failover_times import failover_times_s, still_cached
+from dnslbctl.text.output import (
     Cell,
     Terminal,
     addresses,
@@ -32,15 +41,6 @@ from dnslbctl.output import (
     table,
     text_of,
 )
-from dnslbctl.pages.alerts import (
-    alerts_page,
-    describe_held,
-    held_and_rejected_counts,
-    root_cause_alerts,
-)
-from dnslbctl.pages.changes import last_write, summarize_failover_times
-from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_resolve
-from dnslbctl.pages.members import quorum_summary
 
 if TYPE_CHECKING:
     from dnslb.api import messages

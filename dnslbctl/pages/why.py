@@ -5,8 +5,17 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl import sparkline
-from dnslbctl.display_terms import (
+from dnslbctl.pages.changes import SHOWN_MAX, addresses_per_cell, changes_page, is_rejected
+from dnslbctl.pages.endpoints import (
+    check_url,
+    checks_own_address,
+    format_round_trip,
+    namer,
+    summarize_votes,
+)
+from dnslbctl.state.endpoint_filters import RANK_HEALTHY, sort_endpoints, urgency
+from dnslbctl.text import sparkline
+from dnslbctl.text.display_terms import (
     RULE_LABELS,
     STATES,
     RenderContext,
@@ -15,8 +24,7 @@ from dnslbctl.display_terms import (
     up_count,
     zone_label,
 )
-from dnslbctl.endpoint_filters import RANK_HEALTHY, sort_endpoints, urgency
-from dnslbctl.output import (
+from dnslbctl.text.output import (
     Cell,
     Line,
     Terminal,
@@ -30,18 +38,10 @@ from dnslbctl.output import (
     since,
     table,
 )
-from dnslbctl.pages.changes import SHOWN_MAX, addresses_per_cell, changes_page, is_rejected
-from dnslbctl.pages.endpoints import (
-    check_url,
-    checks_own_address,
-    format_round_trip,
-    namer,
-    summarize_votes,
-)
 
 if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.viewmodel import BalancerModel
+    from dnslbctl.state.viewmodel import BalancerModel
 
 _OPEN_STATES = ("held", "failed", "applying", "pending")
 _EARLIER_MAX = 8

@@ -12,9 +12,9 @@ from trio.testing import wait_all_tasks_blocked
 
 from dnslb.agent.agent import HealthAgent, NotResolved, ResolvedUpstream, UpstreamSession
 from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
-from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import FakeClock
 from dnslb.ports import Deliver, Watched
 from dnslb.sources.receiver.codec import WireMonitors

@@ -13,10 +13,10 @@ import trio
 
 from dnslb.agent.agent import HealthAgent, Resolve, ResolvedUpstream, UpstreamSession, addresses_of
 from dnslb.agent.upstream import Upstream
-from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import client_context

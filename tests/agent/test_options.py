@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.agent.options import Options, read_options
-from dnslb.config.errors import ProblemCollector
+from dnslb.config.syntax.errors import ProblemCollector
 
 FILES = ["-ca", "ca.crt", "-crt", "client.crt", "-key", "client.key"]
 UPSTREAM = ["-upstream", "https://192.0.2.1:8443"]

@@ -9,8 +9,8 @@ import pytest
 import requests
 
 from dnslb.api import legacy_text
-from dnslb.decide.balancer import Balancer
-from dnslb.model.records import Failure, RRsetKey
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.model.dns.records import Failure, RRsetKey
 from dnslb.providers.octodns.class_loader import _text
 from tests.alert_texts import flaw_in
 from tests.decide.world import World, balancer, settings

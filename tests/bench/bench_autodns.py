@@ -19,9 +19,9 @@ from trio.testing import MockClock
 
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.status import Status
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.views.status import Status
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import FakeClock
 from dnslb.ports import Deliver, Watched
 from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER, AutoDns

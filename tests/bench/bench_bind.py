@@ -31,9 +31,9 @@ import trio
 
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.records import Change, Plan, RRset
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.dns.records import Change, Plan, RRset
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import query
 from dnslb.ports import Deliver, Watched

@@ -14,10 +14,10 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
-from dnslb.model.check_failure_reason import Reason
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
 from dnslb.sources.etcd.codec import KeyVersion
 from dnslb.sources.etcd.source import AgentKeyReader, ReceivedValue
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses

@@ -36,8 +36,8 @@ from pathlib import Path
 import trio
 
 from dnslb.control.server import ControlServer
-from dnslb.model.recent_votes import RecentVotes
-from dnslb.model.status import Status
+from dnslb.model.views.status import Status
+from dnslb.model.votes.recent_votes import RecentVotes
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import open_unix
 from tests.doubles.operations import AGENTS, INFO, Shown, agent, ep, lb, picture

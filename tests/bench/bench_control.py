@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
+from dnslb.control.metrics.families import BuildInfo, Counters, families
 from dnslb.control.serializers import (
     VoteLookup,
     endpoint_chunks,
@@ -22,7 +23,6 @@ from dnslb.control.serializers import (
     to_json,
 )
 from dnslb.control.watch import EndpointIndex, WatchState, delta_between, snapshot_chunks
-from dnslb.metrics.families import BuildInfo, Counters, families
 from tests.decide.world import World, balancer, settings
 from tests.doubles.operations import ALONE, INFO
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dnslb.decide.events_and_actions import DeadlineReached, ReportArrived
-from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

@@ -29,11 +29,11 @@ import trio
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from dnslb.cli import main as command_line
-from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.discovery import Discovery
-from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
-from dnslb.model.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.endpoints.discovery import Discovery
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver

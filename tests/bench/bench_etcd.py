@@ -21,7 +21,7 @@ import trio
 
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
-from dnslb.model.status import Status
+from dnslb.model.views.status import Status
 from tests.system.etcd import Etcd, stored
 
 FLIPS = 300

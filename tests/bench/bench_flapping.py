@@ -19,12 +19,12 @@ if __name__ == "__main__":
     sys.path.insert(0, sys.argv[1] if sys.argv[1:] else str(Path(__file__).resolve().parents[2]))
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.decide.damping import FlapDamper
+from dnslb.decide.health.damping import FlapDamper
+from dnslb.model.balancers.loadbalancer import Policy
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
-from dnslb.model.health import VOTE_WORDS
-from dnslb.model.loadbalancer import Policy
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.votes.health import VOTE_WORDS
 from dnslb.sources.prober.result import SUCCESS, CheckResult
 from dnslb.sources.prober.schedule import Schedule
 

@@ -13,12 +13,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dnslb.decide.events_and_actions import Event, ReportArrived
+from dnslb.journal.codec.line_format import to_bytes
+from dnslb.journal.codec.step_encoder import StepEncoder
 from dnslb.journal.files import JournalFileWriter
-from dnslb.journal.line_format import to_bytes
 from dnslb.journal.recorder import SYNC_EVERY_S, WRITE_EVERY_S
-from dnslb.journal.step_encoder import StepEncoder
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings
 
 AGENTS = ("a1", "a2", "a3", "a4", "a5")

@@ -45,12 +45,12 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
 )
 from dnslb.journal import recorder
+from dnslb.journal.codec.line_format import FORMAT, HeaderLine, to_bytes
+from dnslb.journal.codec.step_encoder import StepEncoder
 from dnslb.journal.files import JournalFileWriter, list_journal_files
-from dnslb.journal.line_format import FORMAT, HeaderLine, to_bytes
-from dnslb.journal.step_encoder import StepEncoder
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.records import RRset, RRsetKey, ZoneReading
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.dns.records import RRset, RRsetKey, ZoneReading
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.bench.bench_hoster import Daemon, Files, own, wait_until
 from tests.decide.world import World, balancer, settings
 from tests.system.stage import CLI, Endpoint

@@ -23,9 +23,9 @@ from octodns.record import Record
 from octodns.zone import Zone
 from octodns_bind import Rfc2136Provider
 
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
-from dnslb.providers import marker
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.system.named import KEY, Named, NamedZone
 

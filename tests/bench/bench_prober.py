@@ -32,13 +32,13 @@ from typing import Literal, NamedTuple
 
 import trio
 
-from dnslb.model.health import Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import Report
+from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.check_runner import CheckRunner
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.idle_connections import IdleConnections
 from dnslb.sources.prober.monitor_state import Probe
 from dnslb.sources.prober.prober import Prober

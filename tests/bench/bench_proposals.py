@@ -17,7 +17,7 @@ from pathlib import Path
 
 import trio
 
-from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from tests.election.raft.nodes import NodeCluster, RunningNode
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
-from dnslb.election.raft.lease import LAN
+from dnslb.election.raft.consensus.lease import LAN
 from dnslbctl.client import Failed
 from tests.system.raft_stage import Cluster
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import trio
 
-from dnslb.model.records import ExpectedRRset, RRset, RRsetKey, VerificationReport
+from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey, VerificationReport
 from dnslb.net.clock import Clock, StallDetector
 from dnslb.net.dns.wire import query
 from dnslb.verify.dns_query import DnsQueryClient

@@ -19,8 +19,8 @@ from pathlib import Path
 
 import trio
 
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 

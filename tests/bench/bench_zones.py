@@ -32,11 +32,11 @@ from dnslb.decide.events_and_actions import (
     ZoneResult,
     ZoneResultBatch,
 )
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.monitor import Monitor
-from dnslb.model.records import Failure, RRset, RRsetKey, ZoneReading
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import Failure, RRset, RRsetKey, ZoneReading
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

@@ -13,8 +13,8 @@ import sys
 from pathlib import Path
 
 from dnslb.cli.main import run
-from dnslb.election.raft.log import WriteBatch
-from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.consensus.log import WriteBatch
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
 
 STATEMENTS_MAX = 40
 

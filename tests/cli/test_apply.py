@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.cli import plan, plan_apply
-from dnslb.cli.plan_apply import (
+from dnslb.cli.zones import plan, plan_apply
+from dnslb.cli.zones.plan_apply import (
     apply_advice,
     apply_plan,
     explain_plan_difference,
@@ -26,10 +26,10 @@ from dnslb.config.load import load_config
 from dnslb.control.serializers import change_message
 from dnslb.control.server import ControlServer
 from dnslb.errors import CommandRefused, DnslbError, LocalError
-from dnslb.model.cluster import ClusterView
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Approval, Command, CommandReply, OperatorState, Pause
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import ChangeView, Status
+from dnslb.model.views.status import ChangeView, Status
 from dnslb.net.clock import FakeClock
 from dnslb.net.listeners import open_unix
 from tests.doubles.operations import INFO, WALL, Shown, change, ep, lb, picture

@@ -14,7 +14,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dnslb.cli.check import endpoints as endpoint_trial, main
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web.http import TrustStore
 from tests.system.web_servers import WebServers
 
 Captured = pytest.CaptureFixture[str]

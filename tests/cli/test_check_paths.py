@@ -10,9 +10,9 @@ import trio
 import trustme
 
 from dnslb.cli.check import endpoints
-from dnslb.model.auto_checks import is_options_check
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import SUCCESS, CheckResult
 from tests.config.loading import Loader
 from tests.sources.endpoints import answering, serving, shown

@@ -15,9 +15,9 @@ from dnslb.cli.cluster import host_file, join, manage_hosts
 from dnslb.cli.cluster.host_config import override_settings
 from dnslb.cli.main import run
 from dnslb.config.load import load_config
-from dnslb.election.raft.core import bootstrap_cluster
-from dnslb.election.raft.log import RaftLog
-from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.consensus.core import bootstrap_cluster
+from dnslb.election.raft.consensus.log import RaftLog
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.singleton import STATE_NAME
 from dnslb.election.state_directory import StateDirectory
 from dnslb.net.clock import wall_s

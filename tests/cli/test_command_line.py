@@ -14,7 +14,7 @@ import trio
 
 from dnslb import __version__
 from dnslb.cli import main
-from dnslb.cli.async_runner import run_async
+from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.main import COMMAND_MODULES, run
 from dnslb.config.config import Config
 from dnslb.daemon import process

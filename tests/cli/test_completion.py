@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.completion import candidates
+from dnslb.cli.framework.completion import candidates
 from dnslb.cli.main import run
 from tests.patience import PATIENCE_S
 

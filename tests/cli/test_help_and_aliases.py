@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.help_lookup import PAGES, find_page
+from dnslb.cli.framework.help_lookup import PAGES, find_page
 from dnslb.cli.main import COMMAND_MODULES, run
-from dnslb.config.arguments import format_flag, scan_arguments
 from dnslb.config.config import FLAGS, Config
-from dnslb.config.errors import typo_hint
+from dnslb.config.syntax.arguments import format_flag, scan_arguments
+from dnslb.config.syntax.errors import typo_hint
 from dnslb.daemon import process
 
 Captured = pytest.CaptureFixture[str]
@@ -78,7 +78,7 @@ def test_every_spelling_starts_the_daemon_with_the_file(
         return 0
 
     monkeypatch.setattr(process, "run_process", run_process)
-    monkeypatch.setattr("dnslb.daemon.logs.set_up_logging", lambda **_: None)
+    monkeypatch.setattr("dnslb.daemon.observe.logs.set_up_logging", lambda **_: None)
     assert run(line.split()) == 0
     assert started == ["from-file"]
 

@@ -14,18 +14,18 @@ import pytest
 import trio
 
 from dnslb.cli.init import prompts, survey
-from dnslb.cli.init.application_check import ApplicationCheck, Evidence
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.hosted_services import SERVICES, detect_hosted_service
-from dnslb.cli.init.local_servers import LocalNameServers
 from dnslb.cli.init.main import run
+from dnslb.cli.init.name_servers.local_servers import LocalNameServers
+from dnslb.cli.init.probes.application_check import ApplicationCheck, Evidence
+from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName
-from dnslb.cli.init.web_probe import WebProbeResult
 from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
 from dnslb.errors import DnslbError
-from dnslb.model.auto_checks import DetectionResult, detect_check
-from dnslb.model.check_failure_reason import Reason
+from dnslb.model.balancers.auto_checks import DetectionResult, detect_check
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.net.http.client import ClientResponse
 from dnslb.verify.dns_query import NameServer
 

@@ -14,21 +14,21 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.init import service_probe
-from dnslb.cli.init.application_check import (
+from dnslb.cli.init.probes import service_probe
+from dnslb.cli.init.probes.application_check import (
     REQUESTS_MAX,
     ApplicationCheck,
     Failure,
     Send,
     find_application_check,
 )
-from dnslb.cli.init.service_probe import choose_check
-from dnslb.cli.init.web_probe import WebProber, WebProbeResult
-from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
-from dnslb.model.http_options import Method
-from dnslb.model.monitor import HTTP_PORTS
+from dnslb.cli.init.probes.service_probe import choose_check
+from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
+from dnslb.model.balancers.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.checks.http_options import Method
+from dnslb.model.checks.monitor import HTTP_PORTS
 from dnslb.net.http.client import ClientResponse
-from dnslb.sources.prober.checks import http
+from dnslb.sources.prober.checks.web import http
 from tests.cli.test_init_report import describe_application_check
 from tests.doubles.nginx import free_ports, nginx
 

@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.init import cname_probe
 from dnslb.cli.init.dns_queries import ExistingRecords
+from dnslb.cli.init.probes import cname_probe
 from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName, probe_names
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
 from tests.cli.test_init import PLACE
 from tests.config.loading import Loader

@@ -16,7 +16,7 @@ from dnslb.cli.init import survey
 from dnslb.cli.init.credentials import with_credentials_file
 from dnslb.cli.init.findings import describe_findings
 from dnslb.cli.init.hosted_services import detect_hosted_service
-from dnslb.cli.init.local_servers import LocalNameServers
+from dnslb.cli.init.name_servers.local_servers import LocalNameServers
 from dnslb.cli.init.render import render_config
 from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
 from dnslb.cli.main import run
@@ -40,7 +40,7 @@ def environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
     # The client's rate limit would make each command take seconds.
-    monkeypatch.setattr("dnslb.providers.call_budget.CallBudget._ready_mono", lambda *_: 0.0)
+    monkeypatch.setattr("dnslb.providers.common.call_budget.CallBudget._ready_mono", lambda *_: 0.0)
 
 
 @pytest.fixture

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
 
-from dnslb.cli.init.local_servers import discover_local_servers
-from dnslb.cli.init.local_zone_model import LocalZone
-from dnslb.cli.init.named_conf import named_zones
-from dnslb.cli.init.nsd_knot_conf import knot_zones, nsd_zones
-from dnslb.cli.init.powerdns_conf import read_powerdns
-from dnslb.config.file_sd_targets import parse_targets
+from dnslb.cli.init.name_servers.local_servers import discover_local_servers
+from dnslb.cli.init.name_servers.local_zone_model import LocalZone
+from dnslb.cli.init.name_servers.named_conf import named_zones
+from dnslb.cli.init.name_servers.nsd_knot_conf import knot_zones, nsd_zones
+from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns
+from dnslb.config.file_sd.targets import parse_targets
 from dnslb.errors import DnslbError, InvalidValue
 from tests.cli.test_init_zone_location import KEY, SECRET, Write, proc, process, write
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.init.local_servers import LocalNameServers
-from dnslb.cli.init.powerdns_conf import read_powerdns
+from dnslb.cli.init.name_servers.local_servers import LocalNameServers
+from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns
 from dnslb.cli.init.zone_location import find_place
 from tests.system.pdns import Pdns, pdns, pdns_server
 

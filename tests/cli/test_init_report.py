@@ -6,15 +6,15 @@ import sys
 
 import pytest
 
-from dnslb.cli.init.application_check import ApplicationCheck, Evidence
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import UNCONFIRMED, describe_findings, print_findings
+from dnslb.cli.init.probes.application_check import ApplicationCheck, Evidence
+from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName
-from dnslb.cli.init.web_probe import WebProbeResult
 from dnslb.cli.init.zone_location import ZoneLocation
-from dnslb.model.auto_checks import AutoCheck, DetectionResult
-from dnslb.model.http_options import Method
+from dnslb.model.balancers.auto_checks import AutoCheck, DetectionResult
+from dnslb.model.checks.http_options import Method
 from dnslb.net.http.client import ClientResponse
 
 ADDRESS = "192.0.2.1"

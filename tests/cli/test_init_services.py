@@ -11,9 +11,9 @@ import pytest
 import trio
 import trustme
 
-from dnslb.cli.init import service_probe
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import UNCONFIRMED, describe_findings
+from dnslb.cli.init.probes import service_probe
 from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName, choose_service_checks
 from dnslb.cli.init.zone_location import ZoneLocation

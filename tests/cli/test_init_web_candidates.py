@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.init.app_path_candidates import (
+from dnslb.cli.init.probes.app_path_candidates import (
     is_safe_prefix,
     named_files,
     query_scripts,
@@ -14,7 +14,7 @@ from dnslb.cli.init.app_path_candidates import (
     referenced_paths,
     source_files,
 )
-from dnslb.cli.init.proxied_paths import find_proxied_paths, unchecked_paths
+from dnslb.cli.init.probes.proxied_paths import find_proxied_paths, unchecked_paths
 
 HOST = "www.example.org"
 

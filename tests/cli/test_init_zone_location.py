@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.init import local_zone_model as kept_module
-from dnslb.cli.init.local_servers import discover_local_servers
-from dnslb.cli.init.local_zone_model import ConfigPermissionError, LocalZone
-from dnslb.cli.init.named_conf import named_zones
-from dnslb.cli.init.nsd_knot_conf import knot_zones, nsd_zones
-from dnslb.cli.init.powerdns_conf import read_powerdns
+from dnslb.cli.init.name_servers import local_zone_model as kept_module
+from dnslb.cli.init.name_servers.local_servers import discover_local_servers
+from dnslb.cli.init.name_servers.local_zone_model import ConfigPermissionError, LocalZone
+from dnslb.cli.init.name_servers.named_conf import named_zones
+from dnslb.cli.init.name_servers.nsd_knot_conf import knot_zones, nsd_zones
+from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns
 from dnslb.errors import DnslbError
 
 SECRET = "bm9ib2R5IG1heSBzZWUgdGhpcw=="

@@ -13,7 +13,12 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.ca import CertificateAuthority, CertificateFiles, CertificateRequest, create_ca
+from dnslb.cli.certificates.ca import (
+    CertificateAuthority,
+    CertificateFiles,
+    CertificateRequest,
+    create_ca,
+)
 from dnslb.cli.main import run
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.plan import is_settled, run
+from dnslb.cli.zones.plan import is_settled, run
 from dnslb.errors import DnslbError
-from dnslb.model.status import Status
+from dnslb.model.views.status import Status
 from tests.doubles.operations import ep, lb, picture
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dnslb.cli.plan import is_settled
+from dnslb.cli.zones.plan import is_settled
 from dnslb.decide.events_and_actions import EndpointsDiscovered
-from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
-from dnslb.model.merge_discovered_endpoints import Target
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from tests.decide.world import World, endpoint, settings
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.main import run
-from dnslb.election.raft.log import (
+from dnslb.election.raft.consensus.log import (
     RaftConfiguration,
     RaftEntry,
     RaftLog,
@@ -25,7 +25,7 @@ from dnslb.election.raft.log import (
     bootstrap_entry,
     regular_command,
 )
-from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
+from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME, SqliteStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.net.clock import wall_s
 from tests.patience import PATIENCE_S

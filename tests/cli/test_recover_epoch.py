@@ -9,10 +9,10 @@ import trio
 
 from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
-from dnslb.election.raft.log import RaftLog
-from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.consensus.log import RaftLog
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.errors import ProviderError, ProviderTemporary
-from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.election.lease import FencingToken, Takeover
 from tests.cli.test_recover import BOTH, Verb, bare_environment, raft_dir, verb
 from tests.doubles.memory_provider import MemoryProvider
 

@@ -10,11 +10,11 @@ import pytest
 from dnslb.control.serializers import override_list_entry
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.election import state_codec
-from dnslb.election.raft.state_machine import from_bytes, to_bytes
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
+from dnslb.election.raft.storage.state_machine import from_bytes, to_bytes
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import ClearOverrides, Override, SetOverrides
-from dnslb.model.stored_state import StoredState
+from dnslb.model.state.stored_state import StoredState
 from tests.decide.world import World, settings
 
 WWW = "www.example.org"

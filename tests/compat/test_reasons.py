@@ -11,7 +11,7 @@ from typing import get_args
 import pytest
 
 from dnslb.compat.reasons import decode_reason, encode_reason
-from dnslb.model.check_failure_reason import Reason, ReasonKind
+from dnslb.model.checks.check_failure_reason import Reason, ReasonKind
 
 URL = "https://www.example.org:8443/a"
 LOGIN = "https://login.example.com"

@@ -7,15 +7,15 @@ import json
 import msgspec
 
 from dnslb.election import state_codec
-from dnslb.election.raft.state_machine import (
+from dnslb.election.raft.storage.state_machine import (
     DELTA_SINCE,
     ReplicatedStateMachine,
     to_bytes,
     version_needed,
 )
-from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
-from dnslb.model.provider_suffix_rules import ZoneHolder
-from dnslb.model.stored_state import (
+from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.provider_suffix_rules import ZoneHolder
+from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     RecordAutoChecks,

@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from dnslb.config.config import Config
-from dnslb.config.errors import ConfigProblems
 from dnslb.config.load import load_config
+from dnslb.config.syntax.errors import ConfigProblems
 
 MINIMAL = ("-election", "singleton", "-instance-id", "one")
 

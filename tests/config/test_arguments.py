@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, Config
-from dnslb.config.errors import ConfigProblems, ProblemCollector
-from dnslb.config.flag_types import Address
 from dnslb.config.load import POD_MARKER_VARIABLE, load_config
 from dnslb.config.precedence import gather_values
-from dnslb.config.raw_and_parsed_values import SettingValues
+from dnslb.config.syntax.errors import ConfigProblems, ProblemCollector
+from dnslb.config.syntax.flag_types import Address
+from dnslb.config.syntax.raw_and_parsed_values import SettingValues
 from tests.config.loading import MINIMAL, Loader
 from tests.tidy import ROOT
 

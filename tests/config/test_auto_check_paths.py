@@ -6,8 +6,8 @@ import pytest
 
 from dnslb.config.digests import digest_parts
 from dnslb.decide.state.active_config import load_balancer_digests
-from dnslb.model.auto_checks import PAGE, AutoCheck, StoredAutoCheck, with_auto_checks
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.auto_checks import PAGE, AutoCheck, StoredAutoCheck, with_auto_checks
+from dnslb.model.checks.monitor import Monitor
 from tests.config.loading import Loader
 
 WWW = "www.example.org"

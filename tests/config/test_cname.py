@@ -3,8 +3,8 @@
 import pytest
 
 from dnslb.daemon.factory import unservable_names
-from dnslb.model.endpoint_input_parsing import normalize_selector
-from dnslb.model.merge_discovered_endpoints import Target, with_discovered_endpoints
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
 from tests.config.loading import Loader
 
 HEAD = '[lb."www.example.org"]\nrecord = "CNAME"\n'

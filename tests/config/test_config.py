@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.config.errors import PROBLEMS_MAX, ConfigProblems
-from dnslb.config.flag_types import Address
 from dnslb.config.load import load_config
-from dnslb.config.octodns_table import OctodnsTable, reveal_secrets
 from dnslb.config.provider_sections import AutodnsConfig
-from dnslb.config.value_parsing import Secret
+from dnslb.config.syntax.errors import PROBLEMS_MAX, ConfigProblems
+from dnslb.config.syntax.flag_types import Address
+from dnslb.config.syntax.value_parsing import Secret
+from dnslb.config.tables.octodns_table import OctodnsTable, reveal_secrets
 from dnslb.errors import ConfigError
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.records import Capabilities
+from dnslb.model.dns.records import Capabilities
+from dnslb.model.state.decision_settings import GuardSettings
 from tests.config.loading import MINIMAL, Loader
 
 MISTAKES = Path(__file__).with_name("mistakes")

@@ -18,11 +18,11 @@ from hypothesis import given, strategies as st
 from dnslb.cli.check import main
 from dnslb.cli.main import run
 from dnslb.config.config import Config
-from dnslb.config.errors import ConfigProblems, Problem
 from dnslb.config.legacy.convert import Conversion, convert
-from dnslb.config.legacy.yaml_nodes import parse_yaml
 from dnslb.config.load import load_config
 from dnslb.config.provider_sections import AutodnsConfig
+from dnslb.config.syntax.errors import ConfigProblems, Problem
+from dnslb.config.syntax.yaml_nodes import parse_yaml
 
 Captured = pytest.CaptureFixture[str]
 GOLDEN = Path(__file__).parent / "converted"

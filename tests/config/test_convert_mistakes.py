@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.main import run
-from dnslb.config.errors import ConfigProblems, Problem
 from dnslb.config.legacy.convert import convert
-from dnslb.config.legacy.yaml_nodes import FILE_BYTES_MAX, parse_yaml
+from dnslb.config.syntax.errors import ConfigProblems, Problem
+from dnslb.config.syntax.yaml_nodes import FILE_BYTES_MAX, parse_yaml
 
 Captured = pytest.CaptureFixture[str]
 SECRET = "hunter2secret"

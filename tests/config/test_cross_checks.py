@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.config.errors import ConfigProblems
-from dnslb.config.flag_types import Address
 from dnslb.config.load import load_config
+from dnslb.config.syntax.errors import ConfigProblems
+from dnslb.config.syntax.flag_types import Address
 from tests.config.loading import MINIMAL, Loader
 
 

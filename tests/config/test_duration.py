@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.config.value_parsing import format_duration, parse_duration, parse_percentage
+from dnslb.config.syntax.value_parsing import format_duration, parse_duration, parse_percentage
 from dnslb.errors import InvalidValue
 
 

@@ -9,10 +9,10 @@ from pathlib import Path
 from hypothesis import given, strategies as st
 
 from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, Config
-from dnslb.config.errors import ConfigProblems, format_key_path
-from dnslb.config.flag_types import Flag
 from dnslb.config.load import load_config
-from dnslb.config.table_keys import KEYS
+from dnslb.config.syntax.errors import ConfigProblems, format_key_path
+from dnslb.config.syntax.flag_types import Flag
+from dnslb.config.tables.table_keys import KEYS
 from tests.config.loading import MINIMAL
 
 SECRET = "hunter2secret"

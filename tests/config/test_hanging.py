@@ -11,7 +11,7 @@ from dnslb.cli import config_convert as convert
 from dnslb.cli.check import main
 from dnslb.config import validation
 from dnslb.errors import DnslbError
-from dnslb.net import file_io_timeouts
+from dnslb.net.system import file_io_timeouts
 from tests.config.loading import Loader
 
 BIND = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\n'

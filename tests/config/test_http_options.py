@@ -7,8 +7,8 @@ import re
 import pytest
 import trustme
 
-from dnslb.config.http_options import HEADERS
-from dnslb.model.http_options import HttpOptions, SourcedValue
+from dnslb.config.tables.http_options import HEADERS
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from tests.config.loading import Loader
 from tests.tidy import ROOT
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.check.main import run
-from dnslb.config.errors import ConfigProblems
+from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.daemon.reload import differences_needing_restart
 from tests.config.loading import Loader
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.config.cname import find_errors
-from dnslb.config.endpoint_sources import read_sources
-from dnslb.config.kubernetes_source import KubernetesSource, read_place, read_url
+from dnslb.config.tables.cname import find_errors
+from dnslb.config.tables.endpoint_sources import read_sources
+from dnslb.config.tables.kubernetes_source import KubernetesSource, read_place, read_url
 from dnslb.errors import InvalidValue
 
 SECRET = "eyJhbGciOiJSUzI1NiJ9"

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 import trustme
 
-from dnslb.config import loadbalancers
-from dnslb.config.errors import ConfigProblems, describe_found
 from dnslb.config.load import load_config
-from dnslb.config.table_keys import (
+from dnslb.config.syntax.errors import ConfigProblems, describe_found
+from dnslb.config.tables import loadbalancers
+from dnslb.config.tables.table_keys import (
     LB_KEYS,
     AutoCheckKeys,
     CheckKeys,
@@ -21,10 +21,14 @@ from dnslb.config.table_keys import (
     TcpKeys,
 )
 from dnslb.errors import InvalidValue
-from dnslb.model.auto_checks import checks_before_detection, detection_checks, template_endpoint
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Policy
-from dnslb.model.merge_discovered_endpoints import Target, with_discovered_endpoints
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.auto_checks import (
+    checks_before_detection,
+    detection_checks,
+    template_endpoint,
+)
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, Policy
+from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
+from dnslb.model.checks.monitor import Monitor
 from tests.config.loading import MINIMAL, Loader
 
 LB = '[lb."www.example.org"]\n'

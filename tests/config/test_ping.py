@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from tests.config.loading import Loader
 
 

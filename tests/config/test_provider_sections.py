@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.config.flag_types import URL, flags_of
 from dnslb.config.provider_sections import PROVIDERS
+from dnslb.config.syntax.flag_types import URL, flags_of
 from dnslb.daemon.factory import PROVIDER_BUILDERS
 from tests.config.loading import MINIMAL, Loader
 

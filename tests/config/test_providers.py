@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.config.provider_sections import AutodnsConfig
 from dnslb.daemon.reload import change_of_providers, differences_needing_restart
-from dnslb.model.records import Capabilities
+from dnslb.model.dns.records import Capabilities
 from tests.config.loading import Loader
 
 LBS = (

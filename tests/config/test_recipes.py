@@ -12,7 +12,7 @@ import subprocess
 import pytest
 import trustme
 
-from dnslb.config.file_sd_targets import read_targets
+from dnslb.config.file_sd.targets import read_targets
 from tests.config.loading import Loader
 from tests.tidy import ROOT
 

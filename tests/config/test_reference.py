@@ -10,13 +10,13 @@ import tomllib
 from pathlib import Path
 
 from dnslb.config.config import FLAGS, FLAGS_BY_NAME
-from dnslb.config.errors import ProblemCollector
 from dnslb.config.help_page_format import format_option
-from dnslb.config.loadbalancers import LoadBalancerReader
 from dnslb.config.reference import flag_tables, help_lines, loadbalancer_table, sections
-from dnslb.config.table_keys import GUARD_KEYS
-from dnslb.config.toml import Document, FromFile
-from dnslb.model.decision_settings import GuardSettings
+from dnslb.config.syntax.errors import ProblemCollector
+from dnslb.config.syntax.toml import Document, FromFile
+from dnslb.config.tables.loadbalancers import LoadBalancerReader
+from dnslb.config.tables.table_keys import GUARD_KEYS
+from dnslb.model.state.decision_settings import GuardSettings
 
 ROOT = Path(__file__).resolve().parents[2]
 REFERENCE = ROOT / "docs" / "reference" / "configuration.md"

@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.config.config import FLAGS
 from dnslb.daemon.reload import differences_needing_restart, leader_with_other_config
-from dnslb.model.cluster import ClusterView, MemberView
+from dnslb.model.election.cluster import ClusterView, MemberView
 from tests.config.loading import MINIMAL, Loader
 
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.config.value_parsing import SECRET_BYTES_MAX, Secret, read_secret
-from dnslb.daemon.logs import file_of, set_up_logging
+from dnslb.config.syntax.value_parsing import SECRET_BYTES_MAX, Secret, read_secret
+from dnslb.daemon.observe.logs import file_of, set_up_logging
 from dnslb.errors import InvalidValue
 
 HUNTER = "hunter2-very-secret"

@@ -7,12 +7,12 @@ import json
 import msgspec
 import pytest
 
-from dnslb.journal.redaction import redact_monitors
-from dnslb.model.config_warnings import find_config_warnings
-from dnslb.model.health import DOWN, UP
-from dnslb.model.merge_discovered_endpoints import Target, with_discovered_endpoints
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.service_protocols import SERVICES
+from dnslb.advice.config_warnings import find_config_warnings
+from dnslb.journal.codec.redaction import redact_monitors
+from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.service_protocols import SERVICES
+from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
 from tests.config.loading import Loader
 

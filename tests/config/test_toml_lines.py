@@ -6,8 +6,8 @@ import tomllib
 
 from hypothesis import given, strategies as st
 
-from dnslb.config.errors import KeyPath
-from dnslb.config.toml import locate_keys
+from dnslb.config.syntax.errors import KeyPath
+from dnslb.config.syntax.toml import locate_keys
 
 DOCUMENT = '''\
 # a = 0 is a comment

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.config.errors import ConfigProblems
 from dnslb.config.load import load_config
+from dnslb.config.syntax.errors import ConfigProblems
 from tests.config.loading import MINIMAL
 
 NAMES = """

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.config import Config
-from dnslb.config.file_sd_targets import parse_targets
+from dnslb.config.file_sd.targets import parse_targets
 from dnslb.config.load import load_config
 from dnslb.errors import InvalidValue
-from dnslb.model.records import Capabilities
+from dnslb.model.dns.records import Capabilities
 from tests.config.loading import MINIMAL, Loader
 
 TABLE = '[provider.{0}]\ntype = "file"\nfile-dir = "{1}/{0}"\nzones = ["example.org"]\n'

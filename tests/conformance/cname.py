@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.errors import PlanRefused, ProviderConflict
-from dnslb.model.records import RRset, RRsetKey, ZoneReading
+from dnslb.model.dns.records import RRset, RRsetKey, ZoneReading
 from dnslb.ports import Provider
 from tests.conformance.provider import (
     ALIAS,

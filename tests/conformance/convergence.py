@@ -14,10 +14,10 @@ from dnslb.decide.events_and_actions import (
     ZoneRead,
     ZonesPossiblyChanged,
 )
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.rate_limit import CallLimits, RateLimit
-from dnslb.model.records import Capabilities, ReadOutcome, RRset, RRsetKey, WriteOutcome
-from dnslb.model.stored_state import StoredState
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.dns.rate_limit import CallLimits, RateLimit
+from dnslb.model.dns.records import Capabilities, ReadOutcome, RRset, RRsetKey, WriteOutcome
+from dnslb.model.state.stored_state import StoredState
 from dnslb.ports import Provider
 from tests.conformance.provider import TOKEN, WWW, ZONE, ProviderBench, rrset
 from tests.decide.world import World, balancer, settings

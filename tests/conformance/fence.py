@@ -11,8 +11,8 @@ from typing import Protocol
 import pytest
 
 from dnslb.errors import FenceLost, MarkerChanged, ProviderConflict, ProviderRefusal
-from dnslb.model.lease import FencingToken, Takeover
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.ports import Fence, Provider
 from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, carry_out, plan_for, rrset
 

@@ -14,8 +14,8 @@ import pytest
 import trio
 
 from dnslb.errors import PlanRefused, ProviderConflict, ProviderError
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRset, RRsetKey, ZoneReading
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, ZoneReading
+from dnslb.model.election.lease import FencingToken
 from dnslb.ports import Provider
 
 ZONE = "example.org"

@@ -13,12 +13,12 @@ import pytest
 import trio
 
 from dnslb.errors import StoreError, StoreUncertain
-from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
-from dnslb.model.merge_discovered_endpoints import Target
-from dnslb.model.notified_incidents import Incident
+from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import (
+from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     HeldWithdrawals,

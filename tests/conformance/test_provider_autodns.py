@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import trio
 
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
 from tests.conformance.cname import KEY, CnameSuite, read_cnames
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.model.lease import FencingToken
+from dnslb.model.election.lease import FencingToken
 from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceBench, FenceSuite

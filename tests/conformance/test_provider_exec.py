@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import OutcomeUnknown
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import RRset, RRsetKey
-from dnslb.providers import marker
+from dnslb.model.dns.records import RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from dnslb.providers.exec.command import DnsCommand
 from dnslb.providers.exec.provider import ExecProvider
 from tests.conformance.cname import CnameSuite, cname

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.model.records import RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from tests.conformance.cname import CnameSuite

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from dnslb.model.lease import FencingToken
+from dnslb.model.election.lease import FencingToken
 from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceBench, FenceSuite

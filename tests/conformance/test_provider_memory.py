@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.errors import ProviderTemporary
-from dnslb.model.records import Capabilities, RRset, RRsetKey
+from dnslb.model.dns.records import Capabilities, RRset, RRsetKey
 from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FenceSuite
 from tests.conformance.provider import (

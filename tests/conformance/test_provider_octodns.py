@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 import yaml
 
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import RRset, RRsetKey
-from dnslb.providers import marker
+from dnslb.model.dns.records import RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FenceBench, FenceSuite

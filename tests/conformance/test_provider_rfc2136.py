@@ -8,7 +8,7 @@ import dns.update
 import pytest
 import trio
 
-from dnslb.model.records import RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FencedProvider, FenceSuite

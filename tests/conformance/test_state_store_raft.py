@@ -11,7 +11,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.raft.lease import LAN
+from dnslb.election.raft.consensus.lease import LAN
 from dnslb.errors import NoLeader
 from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore

@@ -10,8 +10,14 @@ from dataclasses import replace
 from typing import Any
 
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView, Suffrage
-from dnslbctl.raft_usage import COMMANDS
+from dnslb.model.election.cluster import (
+    ClusterCommand,
+    ClusterReply,
+    ClusterView,
+    MemberView,
+    Suffrage,
+)
+from dnslbctl.usage.raft_usage import COMMANDS
 from tests.doubles.operations import Shown
 
 _LOCAL = frozenset({"get_configuration", "snapshot", "stats"})

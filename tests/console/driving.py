@@ -28,7 +28,7 @@ from dnslbctl.console.app import Console
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.screens.form import FormScreen
 from dnslbctl.console.widgets import rowlist
-from dnslbctl.output import Terminal
+from dnslbctl.text.output import Terminal
 from tests.patience import PATIENCE_S
 
 TURNS = 25

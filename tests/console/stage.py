@@ -8,14 +8,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.control.serializers import InstanceInfo
-from dnslb.model.cluster import ClusterView, MemberView
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.cluster import ClusterView, MemberView
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
-from dnslb.model.recent_votes import RecentVotes
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import AlertFacts, EndpointView, LogEntry, Status, StatusAlert
+from dnslb.model.views.status import AlertFacts, EndpointView, LogEntry, Status, StatusAlert
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
+from dnslb.model.votes.recent_votes import RecentVotes
 from tests.doubles.operations import ALONE, INFO, WALL, agent, change, ep, lb, picture
 
 AGENTS = ("fra-1", "fra-2", "ams-3")

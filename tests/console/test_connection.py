@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import ClusterView
+from dnslb.model.election.cluster import ClusterView
 from dnslbctl import client as control_api
 from dnslbctl.client import Broken, Client, NoLeader, Refused, Unreached
 from dnslbctl.console.connection import DaemonConnection

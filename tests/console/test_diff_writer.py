@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslbctl.console.diff_writer import ShadowScreen
+from dnslbctl.console.terminal.diff_writer import ShadowScreen
 from tests.console.tmux import Tmux
 
 WIDTH, HEIGHT = 80, 24

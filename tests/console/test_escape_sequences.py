@@ -6,7 +6,7 @@ import pytest
 from textual.events import Key
 from textual.message import Message
 
-from dnslbctl.console.escape_sequences import EscapeSequenceBuffer
+from dnslbctl.console.terminal.escape_sequences import EscapeSequenceBuffer
 from tests.patience import looks
 
 

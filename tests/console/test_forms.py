@@ -14,7 +14,7 @@ from dnslbctl.client import Client, Reply
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.forms.base import parse_duration
 from dnslbctl.console.forms.membership import PREVIOUS, add_member_form
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import RAFT
 from tests.console.test_orders import order, to_endpoint

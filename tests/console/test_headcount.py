@@ -8,11 +8,11 @@ import pytest
 
 from dnslb.api.messages import Attention
 from dnslb.control.watch import snapshot_chunks
-from dnslbctl.console import details, header_content
+from dnslbctl.console.panes import details, header_content
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.output import Terminal
 from dnslbctl.pages.overview import overview
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Terminal
 from tests.console.stage import RAFT
 from tests.console.test_viewmodel import parsed
 from tests.control.test_watch import sight

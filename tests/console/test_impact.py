@@ -6,9 +6,9 @@ import pytest
 
 from dnslb.control.watch import snapshot_chunks
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.output import Terminal
 from dnslbctl.pages.overview import client_impact_lines
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Terminal
 from tests.console.test_viewmodel import parsed
 from tests.control.test_watch import sight
 from tests.decide.test_wildcard_hold import SHOP, A, started

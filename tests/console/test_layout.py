@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslbctl.console.pane_heights import HeightDemand, allocate
+from dnslbctl.console.panes.pane_heights import HeightDemand, allocate
 from tests.console.driving import Hands, drive
 from tests.console.stage import CROWD, RAFT, entry
 from tests.dnslbctl.daemon import Daemon

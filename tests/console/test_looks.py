@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from dnslbctl.console.styles import DARK, LIGHT, Palette
-from dnslbctl.output import Terminal
+from dnslbctl.console.terminal.styles import DARK, LIGHT, Palette
+from dnslbctl.text.output import Terminal
 from tests.console.driving import Hands, drive
 from tests.console.stage import CROWD, DRAINED, of
 from tests.dnslbctl.daemon import Daemon

@@ -11,7 +11,7 @@ import pytest
 from textual.widgets import Button, Input
 
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import ClusterCommand, ClusterReply
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply
 from tests.console.cluster import Cluster
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, RAFT

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.records import RRsetKey
 from dnslbctl.console.forms.approvals import bulk_approval_form
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
 from tests.console.driving import Hands, drive
 from tests.console.test_viewmodel import foretell, snapshot
 from tests.dnslbctl.daemon import Daemon

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.ca import CertificateRequest
+from dnslb.cli.certificates.ca import CertificateRequest
 from dnslb.net.tls import TlsFiles
 from dnslbctl import cli
 from dnslbctl.client import Failed, RemoteClient, Unreached
+from dnslbctl.connection.session import CommandSession
 from dnslbctl.console.connection import DaemonConnection
-from dnslbctl.session import CommandSession
 from dnslbctl.tls import Credentials
 from tests.console.driving import Hands, driven
 from tests.console.stage import CROWD, ENTRIES, RAFT

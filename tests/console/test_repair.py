@@ -11,13 +11,13 @@ import pytest
 
 from dnslb.control.serializers import status_message
 from dnslb.control.watch import snapshot_chunks
-from dnslb.model.cluster import ClusterView
+from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Override
-from dnslb.model.status import StatusAlert
+from dnslb.model.views.status import StatusAlert
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
 from dnslbctl.console.rows import REPAIR, RowFormatter
-from dnslbctl.output import Terminal
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Terminal
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, RAFT, info
 from tests.console.test_viewmodel import parsed

@@ -7,7 +7,7 @@ from dataclasses import replace
 from textual.events import MouseScrollDown, MouseScrollUp
 from textual.widgets import Input
 
-from dnslb.model.status import LoadBalancerView
+from dnslb.model.views.status import LoadBalancerView
 from dnslbctl.console.widgets.rowlist import RowList
 from tests.console.driving import Hands, drive
 from tests.console.stage import CROWD, entry, of

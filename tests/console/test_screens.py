@@ -17,13 +17,13 @@ from textual.color import Color
 from textual.message import Message
 from textual.message_pump import MessagePump
 
-from dnslb.model.cluster import ClusterView, MemberView
-from dnslb.model.status import StatusAlert
-from dnslbctl.console import header_content
+from dnslb.model.election.cluster import ClusterView, MemberView
+from dnslb.model.views.status import StatusAlert
 from dnslbctl.console.columns import columns
+from dnslbctl.console.panes import header_content
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.output import Terminal
-from dnslbctl.viewmodel import BalancerModel, EndpointRow, ViewModel
+from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, ViewModel
+from dnslbctl.text.output import Terminal
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, LONG_IDS, PAUSED, RAFT
 from tests.console.wire import wire

@@ -7,14 +7,14 @@ from dataclasses import replace
 import pytest
 
 from dnslb.control.watch import snapshot_chunks
-from dnslb.model.health import DOWN, UP
-from dnslb.model.recent_votes import MINUTES, RecentVotes
-from dnslb.model.status import Status
-from dnslbctl import sparkline
+from dnslb.model.views.status import Status
+from dnslb.model.votes.health import DOWN, UP
+from dnslb.model.votes.recent_votes import MINUTES, RecentVotes
 from dnslbctl.console.columns import columns
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.output import Terminal
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text import sparkline
+from dnslbctl.text.output import Terminal
 from tests.console.test_viewmodel import parsed
 from tests.control.test_watch import sight
 from tests.doubles.operations import WALL, change, ep, lb, picture

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from dnslbctl.client import Client, Reply
-from dnslbctl.output import Terminal
 from dnslbctl.splash import SplashScreen
+from dnslbctl.text.output import Terminal
 from tests.dnslbctl.daemon import Daemon
 from tests.patience import looks
 

@@ -1,5 +1,5 @@
-"""Toast notifications, and the race in Textual that `dnslbctl.console.toast_race_workaround`
-avoids.
+"""Toast notifications, and the race in Textual that
+`dnslbctl.console.terminal.toast_race_workaround` avoids.
 """
 
 from __future__ import annotations

@@ -9,14 +9,14 @@ from typing import Any
 
 from dnslb.api.messages import WATCH_ROW
 from dnslb.control.watch import EndpointIndex, WatchState, delta_between, snapshot_chunks
-from dnslb.model.health import DOWN, UNKNOWN, UP, VerdictState
 from dnslb.model.operator_commands import OperatorState, Override
-from dnslb.model.status import EndpointView, LoadBalancerView, Status, StatusAlert
+from dnslb.model.views.status import EndpointView, LoadBalancerView, Status, StatusAlert
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VerdictState
 from dnslbctl.console.forms.active_overrides import active_drain_form
 from dnslbctl.console.forms.approvals import republish_form
 from dnslbctl.console.forms.overrides import drain_form
 from dnslbctl.console.forms.preview import commands_per_choice, preview_cache_key
-from dnslbctl.viewmodel import EndpointRow, ViewModel
+from dnslbctl.state.viewmodel import EndpointRow, ViewModel
 from tests.control.previews import preview
 from tests.control.test_watch import sight, turned
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture

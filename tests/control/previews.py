@@ -9,7 +9,7 @@ from dnslb.api.codec import encode
 from dnslb.control.command_preview import PreviewBuilder, find_targets
 from dnslb.control.request_parsing import parse_preview_request
 from dnslb.control.serializers import change_message
-from dnslb.model.status import Status
+from dnslb.model.views.status import Status
 from tests.doubles.operations import NOW
 
 

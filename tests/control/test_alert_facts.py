@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.control.alert_facts import about_message
-from dnslb.model.status import AlertFacts, StatusAlert
+from dnslb.model.views.status import AlertFacts, StatusAlert
 
 NAMES = {"www.example.org", "api.example.org"}
 OUTAGE = StatusAlert.new(

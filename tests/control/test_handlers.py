@@ -16,9 +16,9 @@ import trio
 from dnslb.control.handlers import WATCHERS_MAX, ControlHandlers
 from dnslb.control.serializers import RoundTripLookup
 from dnslb.errors import CommandRefused, InstanceStopping
-from dnslb.model.cluster import ClusterView
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
-from dnslb.model.monitor import Monitor
+from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock, FakeClock
 from dnslb.net.http.messages import Response, ServerRequest

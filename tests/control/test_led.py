@@ -19,7 +19,7 @@ from dnslb.control.serializers import change_message
 from dnslb.control.watch import ASK_EVERY_S, ASK_S_MAX, HEARTBEAT_S, LeaderCache, WatchStreams
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.journal.queries import JournalArchive
-from dnslb.model.cluster import ClusterView
+from dnslb.model.election.cluster import ClusterView
 from dnslb.net.clock import FakeClock
 from dnslb.net.http.messages import ServerRequest
 from tests.control.test_handlers import ME, body_of

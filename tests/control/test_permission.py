@@ -16,7 +16,7 @@ from dnslb.control.access_policy import (
 from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import PeerIdentity
 from dnslb.net.tls import CertificateNames
-from dnslbctl.raft_usage import COMMANDS
+from dnslbctl.usage.raft_usage import COMMANDS
 
 SOCKET = "/run/dnslb/here.sock"
 PORT = AccessPolicy(SOCKET)

@@ -13,9 +13,9 @@ import pytest
 from dnslb.api.codec import Malformed, encode
 from dnslb.control.request_parsing import parse_preview_request
 from dnslb.errors import InvalidValue
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState, Override
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import Status, StatusAlert
+from dnslb.model.views.status import Status, StatusAlert
 from tests.control.previews import preview
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture
 

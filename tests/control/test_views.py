@@ -9,12 +9,12 @@ import pytest
 from dnslb.api.codec import decode
 from dnslb.control import serializers
 from dnslb.control.serializers import VoteLookup, endpoint_chunks, list_chunks, to_json
-from dnslb.model.cluster import ClusterView
-from dnslb.model.health import DOWN, UP
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
-from dnslb.model.status import Status
+from dnslb.model.views.status import Status
+from dnslb.model.votes.health import DOWN, UP
 from tests.doubles.operations import (
     ALONE,
     INFO,

@@ -25,9 +25,9 @@ from dnslb.control.watch import (
     delta_between,
     snapshot_chunks,
 )
-from dnslb.model.cluster import ClusterView
-from dnslb.model.health import DOWN, UNKNOWN, UP, Verdict
-from dnslb.model.status import EndpointView, LoadBalancerView, Status
+from dnslb.model.election.cluster import ClusterView
+from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Verdict
 from dnslb.net.clock import FakeClock
 from tests.doubles.operations import ALONE, INFO, NOW, Shown, change, entry, ep, lb, picture
 

@@ -8,10 +8,10 @@ import pytest
 
 from dnslb.api.codec import Malformed, from_time
 from dnslb.control.why import HistoryUnavailable, parse_past_time, why_message, why_message_at
-from dnslb.model.check_failure_reason import Reason
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState, Pause
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import Decision
+from dnslb.model.views.status import Decision
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture
 
 CONTRACT = {"name", "published", "desired", "rule", "endpoints", "term", "plan_id", "sentence"}

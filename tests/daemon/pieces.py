@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dnslb.model.health import Report
-from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.votes.health import Report
 
 ZONE = "example.org"
 

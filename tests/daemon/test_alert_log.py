@@ -12,21 +12,21 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.alert_log import AlertLog
-from dnslb.daemon.alert_log_throttle import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
-from dnslb.daemon.event_log import EventLog
-from dnslb.daemon.logs import set_up_logging
+from dnslb.daemon.alerting.log import AlertLog
+from dnslb.daemon.alerting.log_throttle import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
 from dnslb.daemon.notify.incidents import IncidentLog, problems_in
-from dnslb.decide.alert_list import AlertList
-from dnslb.decide.change_status_tracker import ChangeHistory
+from dnslb.daemon.observe.event_log import EventLog
+from dnslb.daemon.observe.logs import set_up_logging
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.decide.status.alert_list import AlertList
+from dnslb.decide.writes.change_status_tracker import ChangeHistory
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Approval
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import (
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import (
     AlertFacts,
     ChangeView,
     DownAddress,

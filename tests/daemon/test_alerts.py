@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.publish.zone_worker import ZoneChangeForwarder
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged, ZonesPossiblyChanged
 from dnslb.errors import ServerUnresponsive
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.status import AlertFacts, Status, StatusAlert, ZoneView
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import AlertFacts, Status, StatusAlert, ZoneView
 from dnslb.net.watchable import Watchable
 
 

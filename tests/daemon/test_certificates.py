@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dnslb.daemon.endpoint_cert_alerts import ExpiringCertificates
-from dnslb.model.health import UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.daemon.alerting.endpoint_cert_alerts import ExpiringCertificates
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import UP, Report
 
 MONITORS = MonitorList(tuple(Monitor("https", f"192.0.2.{i}", 443) for i in range(1, 6)))
 DAY_S = 86_400.0

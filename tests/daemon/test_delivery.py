@@ -18,14 +18,14 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.config.notify import NotifyConfig, with_login
-from dnslb.config.value_parsing import Secret, read_secret
+from dnslb.config.syntax.value_parsing import Secret, read_secret
+from dnslb.config.tables.notify import NotifyConfig, with_login
 from dnslb.daemon.notify import delivery
 from dnslb.daemon.notify.delivery import Delivery, WebhookClient, build_payload, signature
 from dnslb.daemon.notify.incidents import Headline, Notification
-from dnslb.model.http_options import SourcedValue
-from dnslb.model.notified_incidents import Incident
-from dnslb.model.status import StatusAlert
+from dnslb.model.checks.http_options import SourcedValue
+from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.views.status import StatusAlert
 from tests.doubles.pki import Authority
 from tests.tidy import ROOT
 

@@ -9,13 +9,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.discovery import Discovery, TargetFile
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.endpoints.discovery import Discovery, TargetFile
 from dnslb.errors import InvalidValue
-from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
-from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target
-from dnslb.model.status import Status
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
 from tests.decide.world import World, endpoint, settings

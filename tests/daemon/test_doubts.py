@@ -11,10 +11,10 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.health_sources import DOUBTS_MAX, NewFailureDetector
-from dnslb.decide.votes import count_votes
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.decide.health.votes import count_votes
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import decoded

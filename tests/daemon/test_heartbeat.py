@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 import trio
 from trio.testing import MockClock
 
-from dnslb.config.notify import NotifyConfig
-from dnslb.config.value_parsing import Secret
-from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.config.syntax.value_parsing import Secret
+from dnslb.config.tables.notify import NotifyConfig
+from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.notify.delivery import DeliveryFailure
 from dnslb.daemon.notify.heartbeat import EVERY_S, LOOK_S, Call, Heartbeat
 from dnslb.net.clock import FakeClock

@@ -20,8 +20,8 @@ from dnslb.daemon.notify.incidents import (
     problems_in,
 )
 from dnslb.model.current_time import Now
-from dnslb.model.notified_incidents import Incident
-from dnslb.model.status import Severity, Status, StatusAlert
+from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.views.status import Severity, Status, StatusAlert
 from tests.doubles.operations import picture, row as told_row
 
 DOWN, SILENT = ("all-down", "www"), ("agent-silent", "fra-1")

@@ -7,7 +7,7 @@ import trio
 
 from dnslb.daemon.publish.cloned_cluster_fence import EpochCheckingFence
 from dnslb.errors import FenceLost, ProviderRefusal, ProviderTemporary, StoreError
-from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
+from dnslb.model.election.lease import NOBODYS_EPOCH, FencingToken, Takeover
 
 OURS = FencingToken("owner", 100, 3, "n1")
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.control.metrics.families import Counters
 from dnslb.daemon.coordinators.kubernetes import KubernetesCoordinator
 from dnslb.election.interfaces import DaemonServices
 from dnslb.errors import CommandRefused, ConfigError
-from dnslb.metrics.families import Counters
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import FakeClock
 from tests.config.loading import Loader

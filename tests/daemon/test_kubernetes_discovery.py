@@ -15,17 +15,17 @@ import trio
 import trio.testing
 import yaml
 
-from dnslb.config.endpoint_sources import read_sources
-from dnslb.daemon import discovery as discovery_module
-from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.discovery import Discovery
-from dnslb.daemon.kubernetes_discovery import requests, watch
-from dnslb.daemon.kubernetes_discovery.requests import SourceRequest
-from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
-from dnslb.model import loadbalancer
-from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import EndpointSource, LoadBalancer, Policy
-from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.config.tables.endpoint_sources import read_sources
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.endpoints import discovery as discovery_module
+from dnslb.daemon.endpoints.discovery import Discovery
+from dnslb.daemon.endpoints.kubernetes_discovery import requests, watch
+from dnslb.daemon.endpoints.kubernetes_discovery.requests import SourceRequest
+from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
+from dnslb.model.balancers import loadbalancer
+from dnslb.model.balancers.loadbalancer import EndpointSource, LoadBalancer, Policy
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.state.decision_settings import Settings
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupResult

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import pytest
 import trio
 
-from dnslb.config.kubernetes_source import KubernetesSource
-from dnslb.daemon.kubernetes_discovery import watch
-from dnslb.daemon.kubernetes_discovery.requests import SourceRequest
+from dnslb.config.tables.kubernetes_source import KubernetesSource
+from dnslb.daemon.endpoints.kubernetes_discovery import watch
+from dnslb.daemon.endpoints.kubernetes_discovery.requests import SourceRequest
 from dnslb.errors import KubernetesTemporary
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 from dnslb.net.kubernetes.request_response_types import ApiResponse

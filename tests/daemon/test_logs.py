@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.config.value_parsing import Secret
-from dnslb.daemon.logs import LINE_LENGTH_MAX, set_up_logging
+from dnslb.config.syntax.value_parsing import Secret
+from dnslb.daemon.observe.logs import LINE_LENGTH_MAX, set_up_logging
 
 log = logging.getLogger("dnslb.tests")
 

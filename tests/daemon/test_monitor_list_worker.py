@@ -9,13 +9,18 @@ from dataclasses import dataclass
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.monitor_list_writer import CONTESTED, FAILED, SEND_S_MAX, MonitorListWorker
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.endpoints.monitor_list_writer import (
+    CONTESTED,
+    FAILED,
+    SEND_S_MAX,
+    MonitorListWorker,
+)
 from dnslb.daemon.publish.zone_worker import MARGIN_S, WriteGate
 from dnslb.decide.events_and_actions import PublishMonitorList
 from dnslb.errors import SourceError
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import FakeClock
 from tests.daemon.pieces import lease
 from tests.doubles.monitor_list import MemoryListStore

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 import trio
 from trio.testing import MockClock
 
-from dnslb.config.notify import NotifyConfig
-from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.config.tables.notify import NotifyConfig
+from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.delivery import DeliveryFailure
 from dnslb.daemon.notify.incidents import CALM_S, GONE_S, START_S, Notification
@@ -20,9 +20,9 @@ from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.errors import StoreError
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.status import Status
-from dnslb.model.stored_state import StateChange, StoredState
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.views.status import Status
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dnslb.daemon.metrics_observer import MetricsObserver
+from dnslb.control.metrics.families import Counters
+from dnslb.daemon.observe.metrics_observer import MetricsObserver
 from dnslb.decide.events_and_actions import PublicationChecked
-from dnslb.metrics.families import Counters
-from dnslb.model.records import ConfirmedRRset, ExpectedRRset, RRsetKey, VerificationReport
+from dnslb.model.dns.records import ConfirmedRRset, ExpectedRRset, RRsetKey, VerificationReport
 
 
 def test_applied_to_published_time_is_recorded_per_change() -> None:

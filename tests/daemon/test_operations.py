@@ -6,7 +6,7 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dnslb.daemon.commands.submit import CHECK_S_MAX, DaemonOperations
-from dnslb.daemon.event_log import EventLog
+from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
 from dnslb.model.operator_commands import Command
 from dnslb.net.clock import Clock

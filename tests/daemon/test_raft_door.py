@@ -14,14 +14,14 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.ca import CertificateAuthority, CertificateRequest, create_ca
-from dnslb.cli.certificate_roles_lifetimes import Role
+from dnslb.cli.certificates.ca import CertificateAuthority, CertificateRequest, create_ca
+from dnslb.cli.framework.certificate_roles_lifetimes import Role
 from dnslb.config.config import RaftConfig, TlsPaths
-from dnslb.config.flag_types import Address
+from dnslb.config.syntax.flag_types import Address
 from dnslb.control.handlers import ControlHandlers
-from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.control.metrics.families import Counters
+from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.listeners import RaftListener
-from dnslb.metrics.families import Counters
 from dnslb.net.clock import FakeClock, wall_s
 from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import ListenError, PeerIdentity, open_tcp

@@ -11,15 +11,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.cli.ca import create_ca
+from dnslb.cli.certificates.ca import create_ca
 from dnslb.config.config import TlsPaths
+from dnslb.control.metrics.families import Counters
 from dnslb.daemon.listeners import RaftListener
-from dnslb.election.raft import transport
-from dnslb.election.raft.handshake import MAGIC, Hello, greeting_frame
-from dnslb.election.raft.messages import RequestVote, StaleTermMessage
-from dnslb.election.raft.transport import GREETINGS_EACH_MAX, Transport, dial_tcp
+from dnslb.election.raft.consensus.messages import RequestVote, StaleTermMessage
+from dnslb.election.raft.network import transport
+from dnslb.election.raft.network.handshake import MAGIC, Hello, greeting_frame
+from dnslb.election.raft.network.transport import GREETINGS_EACH_MAX, Transport, dial_tcp
 from dnslb.errors import CommandRefused
-from dnslb.metrics.families import Counters
 from dnslb.net.clock import wall_s
 from tests.daemon.test_raft_door import GET, House, ask, config, dial, paths
 from tests.election.raft.network import Driver, identity

@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.ca import create_ca
+from dnslb.cli.certificates.ca import create_ca
 from dnslb.net.clock import wall_s
 from dnslb.net.listeners import PeerIdentity
 from dnslb.net.shared_port import SharedPort

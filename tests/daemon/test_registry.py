@@ -7,8 +7,8 @@ from pathlib import Path
 
 from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from tests.config.loading import MINIMAL, Loader
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.daemon.shallow_http_check_alerts import ResponseOriginAlerts
-from dnslb.model.auto_checks import checks_before_detection, template_endpoint
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.response_origin import OriginNote
+from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerts
+from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.response_origin import OriginNote
+from dnslb.model.votes.health import DOWN, UP, Report
 
 MONITORS = MonitorList((Monitor("http", "192.0.2.1", 80, "/", host_header="example.org"),), (0,))
 

@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from dnslb.daemon.publish.zone_worker import CUT_OFF_S_MAX, WRITE_S_MAX, WriteDrain, finish_writes
-from dnslb.model.records import Plan
+from dnslb.model.dns.records import Plan
 from tests.daemon.pieces import lease, plan
 from tests.daemon.worker_bench import Bench, bench
 from tests.doubles.zone_provider import ScriptedProvider

@@ -8,13 +8,13 @@ from unittest.mock import Mock
 import pytest
 
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.daemon.shallow_service_check_alerts import ServiceCheckNotices
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import UP, Report
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.service_protocols import POSTGRES_POOLER
+from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckNotices
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.service_protocols import POSTGRES_POOLER
+from dnslb.model.votes.health import UP, Report
 from dnslb.ports import Alerts
 from tests.sources import endpoints
 from tests.sources.test_checks_services import MYSQL_GREETING, postgres_server

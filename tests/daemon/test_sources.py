@@ -10,15 +10,15 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.control.metrics.families import Counters
 from dnslb.daemon import factory
 from dnslb.daemon.health_sources import HealthSources
-from dnslb.metrics.families import Counters
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.decision_settings import Settings
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import OperatorState, Override
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import Deliver
 from tests.config.loading import Loader

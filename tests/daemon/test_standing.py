@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.daemon.publish.records_for_verifier import StatusPublishedRecords
 from dnslb.decide.events_and_actions import Event, ZonesPossiblyChanged
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
 from dnslb.net.watchable import Watchable
 from tests.doubles.operations import ANSWERED, ep, lb, picture
 

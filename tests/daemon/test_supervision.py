@@ -14,7 +14,7 @@ from trio.testing import MockClock
 
 from dnslb.daemon import reload as reloading
 from dnslb.daemon.reload import summarize_status
-from dnslb.net.sdnotify import SystemdNotifier
+from dnslb.net.system.sdnotify import SystemdNotifier
 from tests.doubles.operations import ep, lb, picture, row
 
 CALM = picture(lb("a.example.org", ep("tcp://192.0.2.1:80")), attention=())

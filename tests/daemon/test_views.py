@@ -11,8 +11,8 @@ import trio.testing
 from dnslb.daemon.publish.provider_name_mapping import DuplicateZoneFence, with_name_mapping
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.model.lease import FencingToken, Takeover
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken, Takeover
 from tests.daemon.test_known_markers import OURS, Marker
 from tests.doubles.memory_provider import MemoryProvider
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.daemon.coordinators.raft import VotingAgents
-from dnslb.model.health import Report
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.votes.health import Report
 
 REPORT = Report("b", MonitorList(), b"", 0.0, 0.0)
 

@@ -13,10 +13,10 @@ from dnslb.daemon.commands.propagation_wait import (
     why_blocked,
     why_too_late,
 )
-from dnslb.decide.change_status_tracker import DONE_MAX
 from dnslb.decide.events_and_actions import RespondToCommand
+from dnslb.decide.writes.change_status_tracker import DONE_MAX
 from dnslb.model.operator_commands import Command, OperatorState, Override, Pause
-from dnslb.model.status import ChangeView, EndpointView, Status
+from dnslb.model.views.status import ChangeView, EndpointView, Status
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"

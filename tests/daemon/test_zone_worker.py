@@ -25,9 +25,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.lease import Lease
-from dnslb.model.operator_commands import Pause
-from dnslb.model.records import (
+from dnslb.model.dns.records import (
     Capabilities,
     Change,
     Failure,
@@ -37,6 +35,8 @@ from dnslb.model.records import (
     RRsetKey,
     WriteReceipt,
 )
+from dnslb.model.election.lease import Lease
+from dnslb.model.operator_commands import Pause
 from tests.daemon.pieces import ZONE, change, lease, plan
 from tests.daemon.worker_bench import OTHERS, Bench, bench
 from tests.doubles.zone_provider import ScriptedProvider

@@ -20,8 +20,8 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.model.dns.records import Failure
 from dnslb.model.operator_commands import Pause
-from dnslb.model.records import Failure
 from tests.daemon.pieces import ZONE, lease
 from tests.daemon.worker_bench import bench
 

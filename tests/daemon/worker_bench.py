@@ -11,8 +11,8 @@ import trio
 
 from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneWorker
 from dnslb.decide.events_and_actions import Event, WriteEnded
+from dnslb.model.dns.records import Failure, WriteReceipt
 from dnslb.model.operator_commands import Pause
-from dnslb.model.records import Failure, WriteReceipt
 from dnslb.net.clock import FakeClock
 from tests.daemon.pieces import ZONE, lease
 from tests.doubles.zone_provider import ScriptedFence, ScriptedProvider

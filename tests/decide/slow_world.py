@@ -36,14 +36,9 @@ from dnslb.decide.events_and_actions import (
     ZoneRead,
 )
 from dnslb.errors import FenceLost
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import GuardSettings, ProviderSettings, Settings
-from dnslb.model.health import UNKNOWN, Report
-from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.names import longest_zone
-from dnslb.model.operator_commands import Command, CommandKind
-from dnslb.model.records import (
+from dnslb.model.dns.records import (
     Capabilities,
     Failure,
     Plan,
@@ -54,9 +49,14 @@ from dnslb.model.records import (
     WriteReceipt,
     ZoneReading,
 )
-from dnslb.model.status import Status
-from dnslb.model.stored_state import StoredState
-from dnslb.providers import marker
+from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.names import longest_zone
+from dnslb.model.operator_commands import Command, CommandKind
+from dnslb.model.state.decision_settings import GuardSettings, ProviderSettings, Settings
+from dnslb.model.state.stored_state import StoredState
+from dnslb.model.views.status import Status
+from dnslb.model.votes.health import UNKNOWN, Report
+from dnslb.providers.common import marker
 from tests.decide.world import balancer, endpoint
 
 ZONES = ("example.org", "example.net")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from tests.decide.world import World, balancer, endpoint, settings
 from tests.reasons import decoded
 

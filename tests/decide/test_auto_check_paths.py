@@ -5,9 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dnslb.decide.events_and_actions import ReportArrived, SettingsChanged
-from dnslb.model.auto_checks import checks_before_detection, is_options_check, template_endpoint
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import LoadBalancer, Policy
+from dnslb.model.balancers.auto_checks import (
+    checks_before_detection,
+    is_options_check,
+    template_endpoint,
+)
+from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.visitors import WWW, result
 from tests.decide.world import World, settings
 from tests.reasons import decoded

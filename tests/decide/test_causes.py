@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.model.records import Failure
-from dnslb.model.status import AlertFacts, ZoneView
+from dnslb.decide.status.alerts.root_causes import link_to_root_causes
+from dnslb.model.dns.records import Failure
+from dnslb.model.views.status import AlertFacts, ZoneView
 from tests.decide.world import World, balancer, settings
 from tests.doubles.operations import row
 

@@ -13,11 +13,11 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     ZonesPossiblyChanged,
 )
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, cname_endpoint
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, cname_endpoint
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
-from dnslb.model.records import RRsetKey
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

@@ -13,10 +13,10 @@ from dnslb.decide.events_and_actions import (
     LeaseChanged,
     RespondToCommand,
 )
-from dnslb.election.raft import state_machine
+from dnslb.election.raft.storage import state_machine
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.journal import line_format
-from dnslb.journal.input_codec import EventReader, EventWriter
+from dnslb.journal.codec import line_format
+from dnslb.journal.codec.input_codec import EventReader, EventWriter
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.operator_commands import HISTORY_MAX, Command, CommandKind
 from tests.decide.test_held import held_world

@@ -16,7 +16,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     ZonesPossiblyChanged,
 )
-from dnslb.model.records import Failure
+from dnslb.model.dns.records import Failure
 from tests.decide.world import World, balancer, settings
 from tests.tidy import ROOT
 

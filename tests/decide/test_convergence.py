@@ -6,8 +6,8 @@ import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.model.decision_settings import Settings
-from dnslb.model.records import Plan, RRset, RRsetKey, WriteOutcome, WriteReceipt
+from dnslb.model.dns.records import Plan, RRset, RRsetKey, WriteOutcome, WriteReceipt
+from dnslb.model.state.decision_settings import Settings
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

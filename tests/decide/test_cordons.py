@@ -6,9 +6,9 @@ import pytest
 
 from dnslb.control.why import why_message
 from dnslb.decide.events_and_actions import EndpointsDiscovered
-from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer, Policy
-from dnslb.model.merge_discovered_endpoints import Target
-from dnslb.model.status import EndpointView
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer, Policy
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.views.status import EndpointView
 from tests.decide.world import World, endpoint, settings
 
 WWW, PLACE = "www.example.org", "k8s://nodes"

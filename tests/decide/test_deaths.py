@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.alerts.outage import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.records import Failure
-from dnslb.model.status import StatusAlert
+from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.dns.records import Failure
+from dnslb.model.views.status import StatusAlert
 from tests.decide.world import World, balancer, settings
 
 WWW, API = "www.example.org", "api.example.org"

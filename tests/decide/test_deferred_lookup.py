@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import pytest
 
 from dnslb.decide.events_and_actions import Action, Event, FindZones, ZoneLookupEnded
-from dnslb.model.records import Failure
+from dnslb.model.dns.records import Failure
 from tests.decide.world import World, balancer, settings
 
 WWW, ADDRESS = "www.example.org", "192.0.2.1"

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from itertools import product
 
-from dnslb.decide.desired import (
+from dnslb.decide.selection.desired import (
     AddressCandidate,
     AddressHistory,
     DesiredAddresses,
     choose_addresses,
 )
-from dnslb.model.loadbalancer import Policy
+from dnslb.model.balancers.loadbalancer import Policy
 
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 

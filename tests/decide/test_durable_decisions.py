@@ -13,9 +13,9 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
-from dnslb.model.decision_settings import Settings
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, CommandKind
-from dnslb.model.records import RRsetKey
+from dnslb.model.state.decision_settings import Settings
 from tests.decide.test_release import OLD, released
 from tests.decide.world import World, balancer, settings
 

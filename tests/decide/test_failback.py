@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
-from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import Endpoint
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"

@@ -7,14 +7,15 @@ from dataclasses import replace
 import pytest
 
 from dnslb.daemon.notify.incidents import problems_in
-from dnslb.decide import balancer as balancer_module, plan
-from dnslb.decide.alerts.root_causes import link_to_root_causes
-from dnslb.decide.desired import DesiredAddresses
+from dnslb.decide.changes import plan
 from dnslb.decide.events_and_actions import LeaseChanged, PublicationChecked, SettingsChanged
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.monitor import Monitor
-from dnslb.model.records import Capabilities, Failure, RRsetKey, ServerLag, VerificationReport
+from dnslb.decide.selection import balancer as balancer_module
+from dnslb.decide.selection.desired import DesiredAddresses
+from dnslb.decide.status.alerts.root_causes import link_to_root_causes
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import Capabilities, Failure, RRsetKey, ServerLag, VerificationReport
+from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.visitors import REFUSED, report, visited
 from tests.decide.world import World, balancer, endpoint, settings
 

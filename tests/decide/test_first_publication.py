@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
 from tests.decide.test_found_endpoints import WWW, A, B, C, D, find, following
 from tests.decide.world import World, balancer, endpoint, settings
 

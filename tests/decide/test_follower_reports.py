@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
-from dnslb.model.records import Failure
+from dnslb.model.dns.records import Failure
 from tests.decide.world import World, balancer, settings
 
 WWW, A, B, V6 = "www.example.org", "192.0.2.1", "192.0.2.2", "2001:db8::1"

@@ -11,9 +11,15 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
-from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Policy
-from dnslb.model.merge_discovered_endpoints import Target, with_discovered_endpoints
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.loadbalancer import (
+    ANY_ADDRESS,
+    Endpoint,
+    EndpointSource,
+    LoadBalancer,
+    Policy,
+)
+from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
+from dnslb.model.checks.monitor import Monitor
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, PLACE = "www.example.org", "lb.provider.example"

@@ -8,10 +8,10 @@ from fractions import Fraction
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.decide.withdrawal_guard import Withdrawal, WithdrawalGuard
+from dnslb.decide.guard.withdrawal_guard import Withdrawal, WithdrawalGuard
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.world import World, balancer, settings
 
 Held = dict[RRsetKey, frozenset[str]]

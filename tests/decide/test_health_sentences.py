@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.model.check_failure_reason import Reason
+from dnslb.model.checks.check_failure_reason import Reason
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LoopStalled, SettingsChanged
-from dnslb.model.records import Failure
+from dnslb.model.dns.records import Failure
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"

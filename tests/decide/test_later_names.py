@@ -8,9 +8,9 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import CommandKind, Override, SetOverrides
-from dnslb.model.stored_state import StoredState
+from dnslb.model.state.stored_state import StoredState
 from tests.decide.world import World, balancer, settings
 
 ONE, TWO, THREE = "192.0.2.1", "192.0.2.2", "192.0.2.3"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
 from tests.decide.world import World, balancer, settings
 
 WWW, ZONE = "www.example.org", "example.org"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import replace
 
-from dnslb.decide.change_status_tracker import DONE_MAX
 from dnslb.decide.events_and_actions import (
     CommandReceived,
     DeadlineReached,
@@ -14,10 +13,11 @@ from dnslb.decide.events_and_actions import (
     ReportArrived,
     SettingsChanged,
 )
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.health import DOWN, UP, Report
+from dnslb.decide.writes.change_status_tracker import DONE_MAX
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
-from dnslb.model.records import RRsetKey
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.test_quarantine import Picky
 from tests.decide.world import World, balancer, settings
 

@@ -15,10 +15,10 @@ from dnslb.decide.events_and_actions import (
     ReportArrived,
     ZoneResultBatch,
 )
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.records import VerificationReport
-from dnslb.model.stored_state import RecordDecisions
+from dnslb.model.dns.records import VerificationReport
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.state.stored_state import RecordDecisions
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, endpoint, settings
 
 SHARED = "192.0.2.1"

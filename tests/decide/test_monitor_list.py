@@ -10,7 +10,7 @@ from dnslb.decide.events_and_actions import (
     PublishMonitorList,
     SettingsChanged,
 )
-from dnslb.model.decision_settings import Settings
+from dnslb.model.state.decision_settings import Settings
 from tests.decide.visitors import visited
 from tests.decide.world import World, balancer, settings
 

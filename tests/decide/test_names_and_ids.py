@@ -11,9 +11,9 @@ from dnslb.decide.events_and_actions import (
     ReportArrived,
     StateLoaded,
 )
-from dnslb.decide.peer_changes import changes_between
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.records import ConfirmedRRset, Failure, RRsetKey, VerificationReport
+from dnslb.decide.writes.peer_changes import changes_between
+from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, VerificationReport
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"

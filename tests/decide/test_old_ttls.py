@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from dnslb.daemon.commands.propagation_wait import effective_wall
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import OwnedRRset
+from dnslb.model.state.stored_state import OwnedRRset
 from tests.decide.world import World, balancer, settings
 
 WWW, A, B, C = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide import explanations
-from dnslb.model.check_failure_reason import Reason
+from dnslb.decide.status import explanations
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.operator_commands import Override
 from tests.decide.world import World, balancer, endpoint, settings
 

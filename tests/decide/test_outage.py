@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.operator_commands import CommandKind
-from dnslb.model.status import Status
+from dnslb.model.views.status import Status
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"

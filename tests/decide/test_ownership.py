@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide import explanations
+from dnslb.decide.changes.record_diff import earlier_possible_values
 from dnslb.decide.events_and_actions import LeaseChanged, ZonesPossiblyChanged
-from dnslb.decide.record_diff import earlier_possible_values
-from dnslb.model.records import Failure, RRsetKey
-from dnslb.model.stored_state import EARLIER_MAX, OwnedRRset
+from dnslb.decide.status import explanations
+from dnslb.model.dns.records import Failure, RRsetKey
+from dnslb.model.state.stored_state import EARLIER_MAX, OwnedRRset
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

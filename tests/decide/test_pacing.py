@@ -6,8 +6,8 @@ from collections import Counter
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
-from dnslb.model.rate_limit import CallLimits, RateLimit
-from dnslb.model.records import Capabilities, Failure, Plan, ZoneReading
+from dnslb.model.dns.rate_limit import CallLimits, RateLimit
+from dnslb.model.dns.records import Capabilities, Failure, Plan, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide import plan as planner
-from dnslb.model.records import Change, RRset, RRsetKey
+from dnslb.decide.changes import plan as planner
+from dnslb.model.dns.records import Change, RRset, RRsetKey
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"

@@ -10,9 +10,9 @@ from dnslb.decide.events_and_actions import (
     MemberConfigsCompared,
     SettingsChanged,
 )
-from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import Command
-from dnslb.model.stored_state import ActivateConfig, ConfigDigests
+from dnslb.model.state.stored_state import ActivateConfig, ConfigDigests
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.decide.state.active_config import load_balancer_digests
-from dnslb.decide.withdrawal_guard import WithdrawalGuard
 from dnslb.election import state_codec
-from dnslb.election.raft import state_machine
-from dnslb.model.stored_state import ActivateConfig, RecordDecisions
+from dnslb.election.raft.storage import state_machine
+from dnslb.model.state.stored_state import ActivateConfig, RecordDecisions
 from tests.decide.test_precedent import FOREIGN, WWW, A, B, C, D, at, heir, lb, ruled
 
 

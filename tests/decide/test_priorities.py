@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.state.active_config import load_balancer_digests
-from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.world import World, balancer, endpoint, settings
 
 DB = "db-read.example.org"

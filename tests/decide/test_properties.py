@@ -12,9 +12,9 @@ from dataclasses import replace
 import pytest
 from hypothesis import HealthCheck, given, settings as bounds, strategies as st
 
-from dnslb.decide.votes import count_votes
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.records import Failure, Plan, RRsetKey
+from dnslb.decide.health.votes import count_votes
+from dnslb.model.dns.records import Failure, Plan, RRsetKey
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from tests.decide.world import World, balancer, settings
 
 NAME = "www.example.org"

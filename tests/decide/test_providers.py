@@ -14,10 +14,10 @@ from dnslb.decide.events_and_actions import (
     ReadZone,
     SettingsChanged,
 )
-from dnslb.model.decision_settings import ProviderSettings
-from dnslb.model.provider_suffix_rules import PLACE_OF_ALL
-from dnslb.model.records import Capabilities, RRsetKey
-from dnslb.model.stored_state import StoredState
+from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
+from dnslb.model.dns.records import Capabilities, RRsetKey
+from dnslb.model.state.decision_settings import ProviderSettings
+from dnslb.model.state.stored_state import StoredState
 from tests.decide.world import World, balancer, settings
 
 WWW, CORP = "www.example.org", "db.corp.example"

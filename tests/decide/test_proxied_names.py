@@ -8,8 +8,8 @@ import pytest
 
 from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.records import Failure, Plan, WriteReceipt, ZoneReading
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.dns.records import Failure, Plan, WriteReceipt, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"

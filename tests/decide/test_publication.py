@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide import explanations
 from dnslb.decide.events_and_actions import (
     DeadlineReached,
     LeaseChanged,
@@ -13,8 +12,8 @@ from dnslb.decide.events_and_actions import (
     VerifyPropagation,
     ZoneResultBatch,
 )
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.records import (
+from dnslb.decide.status import explanations
+from dnslb.model.dns.records import (
     ConfirmedRRset,
     ExpectedRRset,
     RRset,
@@ -22,7 +21,8 @@ from dnslb.model.records import (
     ServerLag,
     VerificationReport,
 )
-from dnslb.model.status import ChangeView
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.views.status import ChangeView
 from tests.decide.world import World, balancer, endpoint, settings
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"

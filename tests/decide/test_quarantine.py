@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.records import Failure, Plan, RRsetKey, WriteOutcome
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.dns.records import Failure, Plan, RRsetKey, WriteOutcome
 from tests.decide.world import World, balancer, endpoint, settings
 
 NAMES = [f"w{i}.example.org" for i in range(5)]

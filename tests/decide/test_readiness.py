@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from dnslb.control.why import why_message
-from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, WriteEnded
-from dnslb.model.rate_limit import CallLimits, RateLimit
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import (
+from dnslb.decide.status.alerts.root_causes import link_to_root_causes
+from dnslb.model.dns.rate_limit import CallLimits, RateLimit
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import (
     AdvisedFailure,
     Capabilities,
     Failure,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.world import World, balancer, settings
 
 WWW, OLD = "www.example.org", "old.example.org"

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
-from dnslb.model.lease import NOBODYS_EPOCH, FencingToken
-from dnslb.model.provider_suffix_rules import PLACE_OF_ALL
-from dnslb.model.records import Capabilities, Failure, RRsetKey
-from dnslb.model.stored_state import StoredState
+from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
+from dnslb.model.dns.records import Capabilities, Failure, RRsetKey
+from dnslb.model.election.lease import NOBODYS_EPOCH, FencingToken
+from dnslb.model.state.stored_state import StoredState
 from tests.decide.world import World, balancer, settings
 
 NAME, OTHER, GONE = "www.example.org", "www.example.net", "old.example.org"

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, StateLoaded
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.stored_state import StoredState
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.state.stored_state import StoredState
 from tests.decide.test_found_endpoints import PLACE, WWW, A, B, C, D, find, following
 from tests.decide.world import World, balancer, endpoint, settings
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.monitor import Monitor
 from tests.decide.world import World, balancer, settings
 
 DB = "db.example.org"

@@ -16,9 +16,9 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     ZonesPossiblyChanged,
 )
-from dnslb.model.decision_settings import ProviderSettings
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Capabilities, Failure, ZoneReading
+from dnslb.model.dns.records import Capabilities, Failure, ZoneReading
+from dnslb.model.election.lease import FencingToken
+from dnslb.model.state.decision_settings import ProviderSettings
 from tests.decide.test_rules import NAME, THREE, started
 from tests.decide.world import World, balancer, settings
 

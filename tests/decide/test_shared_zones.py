@@ -9,9 +9,9 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
-from dnslb.model.decision_settings import ProviderSettings, Settings
-from dnslb.model.provider_suffix_rules import PLACE_OF_ALL
-from dnslb.model.records import Capabilities
+from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
+from dnslb.model.dns.records import Capabilities
+from dnslb.model.state.decision_settings import ProviderSettings, Settings
 from tests.decide.test_found_endpoints import find, following
 from tests.decide.world import World, balancer, endpoint, settings
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import DeadlineReached, SettingsChanged
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, API, SHOP = "www.example.org", "api.example.org", "shop.example.org"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dnslb.decide.events_and_actions import LeaseChanged
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import OwnedRRset, StoredState
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.state.stored_state import OwnedRRset, StoredState
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

@@ -1,10 +1,10 @@
 """The per-agent results from which auto-detection chooses a check."""
 
-from dnslb.decide.votes import VoteDetails
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.decide.health.votes import VoteDetails
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
 
 
 def test_down_vote_without_a_reason_is_not_taken_for_a_success():

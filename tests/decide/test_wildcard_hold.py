@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import ZonesPossiblyChanged
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.records import Failure, RRsetKey, ZoneReading
-from dnslb.model.wildcards import find_wildcards
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.dns.records import Failure, RRsetKey, ZoneReading
+from dnslb.model.dns.wildcards import find_wildcards
 from tests.decide.world import World, balancer, settings
 
 ZONE, SHOP = "example.org", "shop.example.org"

@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.decide.zones.failure_backoff import BACKOFF_S_MAX, REFUSED_S_MAX, backoff_s
-from dnslb.model.records import Failure, FailureKind, ZoneReading
+from dnslb.model.dns.records import Failure, FailureKind, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

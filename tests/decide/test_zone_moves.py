@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dnslb.decide.events_and_actions import WriteEnded
-from dnslb.model.records import Capabilities, Failure, Plan, RRsetKey, WriteOutcome, ZoneReading
+from dnslb.model.dns.records import Capabilities, Failure, Plan, RRsetKey, WriteOutcome, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 ORG, SUB = "example.org", "sub.example.org"

@@ -15,7 +15,7 @@ from dnslb.decide.events_and_actions import (
     ZoneRead,
     ZonesPossiblyChanged,
 )
-from dnslb.model.records import Failure, ReadOutcome
+from dnslb.model.dns.records import Failure, ReadOutcome
 from tests.decide.world import World, balancer, settings
 
 COUNT = 100

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dnslb.decide.events_and_actions import ReportArrived
-from dnslb.model.auto_checks import checks_before_detection, template_endpoint
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import LoadBalancer, Policy
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.world import World
 from tests.reasons import decoded
 

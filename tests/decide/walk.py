@@ -9,11 +9,11 @@ import random
 from collections.abc import Callable, Mapping
 
 from dnslb.decide.events_and_actions import LeaseChanged, LoopStalled
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.dns.records import Change, Failure, FailureKind, Plan, RRsetKey
 from dnslb.model.names import longest_zone
 from dnslb.model.operator_commands import CommandKind
-from dnslb.model.records import Change, Failure, FailureKind, Plan, RRsetKey
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from tests.decide.slow_world import AGENTS, FOREIGN, ZONES, SlowWorld
 
 WORDS = (UP, UP, UP, DOWN, DOWN, UNKNOWN)

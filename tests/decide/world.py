@@ -43,16 +43,11 @@ from dnslb.decide.events_and_actions import (
     ZoneRead,
 )
 from dnslb.errors import FenceLost, MarkerChanged, ProviderError, ProviderRefusal
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, Policy
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import ProviderSettings, Settings
-from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.lease import FencingToken, Lease, Takeover
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Policy
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.names import longest_zone
-from dnslb.model.operator_commands import Command, CommandKind
-from dnslb.model.records import (
+from dnslb.model.dns.records import (
     ExpectedRRset,
     Failure,
     FailureKind,
@@ -64,9 +59,14 @@ from dnslb.model.records import (
     WriteReceipt,
     ZoneReading,
 )
-from dnslb.model.status import Status
-from dnslb.model.stored_state import ActivateConfig, StoredState
-from dnslb.providers import marker
+from dnslb.model.election.lease import FencingToken, Lease, Takeover
+from dnslb.model.names import longest_zone
+from dnslb.model.operator_commands import Command, CommandKind
+from dnslb.model.state.decision_settings import ProviderSettings, Settings
+from dnslb.model.state.stored_state import ActivateConfig, StoredState
+from dnslb.model.views.status import Status
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
+from dnslb.providers.common import marker
 from dnslbctl.cli import UsageError, parse
 from tests.reasons import decoded
 

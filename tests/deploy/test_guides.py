@@ -12,8 +12,13 @@ from typing import NamedTuple
 
 import pytest
 
-from dnslb.election.raft.log import RaftConfiguration, RaftLog, RaftServer, bootstrap_entry
-from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.consensus.log import (
+    RaftConfiguration,
+    RaftLog,
+    RaftServer,
+    bootstrap_entry,
+)
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from tests.deploy.admission import define_prometheus_kinds
 from tests.deploy.cluster import Cluster
 from tests.deploy.conftest import Seal

@@ -7,8 +7,8 @@ import json
 import pytest
 import trio
 
-from dnslb.config.kubernetes_source import read_place
-from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
+from dnslb.config.tables.kubernetes_source import read_place
+from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 from tests.deploy.manifests import CHART, documents, helm, rendered, workload
 from tests.system.kube_namespace import Namespace

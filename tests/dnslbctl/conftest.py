@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.model.cluster import ClusterReply
+from dnslb.model.election.cluster import ClusterReply
 from tests.dnslbctl.members import Member, Tried, running
 from tests.doubles.operations import Shown, ep, lb, picture
 

@@ -23,7 +23,7 @@ from dnslb.control.serializers import (
 )
 from dnslb.control.server import ControlServer
 from dnslb.model.current_time import Now
-from dnslb.model.status import Status
+from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import open_unix
 from tests.doubles.operations import INFO, NOW, Shown

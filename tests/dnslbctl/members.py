@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.cli.ca import CertificateAuthority, CertificateRequest, create_ca
+from dnslb.cli.certificates.ca import CertificateAuthority, CertificateRequest, create_ca
 from dnslb.control.access_policy import AccessPolicy
 from dnslb.control.server import ControlServer, make_remote_server
 from dnslb.net.clock import wall_s

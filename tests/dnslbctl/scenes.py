@@ -16,10 +16,10 @@ from dnslb.control.serializers import (
     no_http_status,
     no_round_trip,
 )
-from dnslb.model.cluster import ClusterView, MemberView
+from dnslb.model.dns.records import RRsetKey, ServerLag
+from dnslb.model.election.cluster import ClusterView, MemberView
 from dnslb.model.operator_commands import OperatorState, Override, Pause
-from dnslb.model.records import RRsetKey, ServerLag
-from dnslb.model.status import (
+from dnslb.model.views.status import (
     Decision,
     EndpointView,
     LogEntry,

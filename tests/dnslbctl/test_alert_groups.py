@@ -11,12 +11,12 @@ from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.incidents import IncidentLog, problems_in
-from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import PublicationChecked, SettingsChanged
-from dnslb.decide.explanations import RCODE_KEY_REFUSED
-from dnslb.model.records import Failure, ServerLag, VerificationReport
-from dnslbctl.output import Terminal
+from dnslb.decide.status.alerts.root_causes import link_to_root_causes
+from dnslb.decide.status.explanations import RCODE_KEY_REFUSED
+from dnslb.model.dns.records import Failure, ServerLag, VerificationReport
 from dnslbctl.pages.alerts import alerts_page, root_cause_alerts
+from dnslbctl.text.output import Terminal
 from tests.decide.visitors import REFUSED, report, visited
 from tests.decide.world import World, balancer, check_commands, endpoint, settings
 

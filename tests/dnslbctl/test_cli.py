@@ -7,8 +7,9 @@ import shlex
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslbctl import cli, commands, help_text
+from dnslbctl import cli, help_text
 from dnslbctl.cli import UsageError, duration_s, parse
+from dnslbctl.command import commands
 
 CONTRACT = [
     *("status --check", "members", "endpoints", "changes --all", "events -f", "overrides"),

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import NoLeader
-from dnslb.model.cluster import ClusterView
 from dnslb.model.command_stamp import Stamp
+from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslbctl import command_request
+from dnslbctl.command import command_request
 from tests.dnslbctl.members import Member, Tried, running
 from tests.doubles.operations import Shown, ep, lb, picture
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dnslbctl.output import Terminal
 from dnslbctl.pages.availability import availability_page
 from dnslbctl.pages.endpoints import namer
 from dnslbctl.pages.events import event_line
+from dnslbctl.text.output import Terminal
 
 A, B = "192.0.2.1", "192.0.2.2"
 PLAIN = Terminal(width=None, colour=False, unicode=False)

@@ -7,9 +7,10 @@ import shlex
 import pytest
 
 from dnslb.cli.main import COMMAND_MODULES as DNSLB_COMMANDS
-from dnslbctl import cli, help_text, raft_usage
+from dnslbctl import cli, help_text
 from dnslbctl.__main__ import main
 from dnslbctl.completion import complete_words
+from dnslbctl.usage import raft_usage
 
 
 @pytest.mark.parametrize(

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.load import socket_directories
-from dnslb.model.cluster import ClusterView
-from dnslbctl import socket_discovery as instance_module
+from dnslb.model.election.cluster import ClusterView
 from dnslbctl.client import Ambiguous, Unreached
-from dnslbctl.socket_discovery import (
+from dnslbctl.connection import socket_discovery as instance_module
+from dnslbctl.connection.socket_discovery import (
     choose_instance,
     find_instance,
     find_process,
@@ -120,7 +120,8 @@ def test_a_process_is_found_beside_members_of_its_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        "dnslbctl.socket_discovery.search_directories", lambda environ, uid: [str(tmp_path)]
+        "dnslbctl.connection.socket_discovery.search_directories",
+        lambda environ, uid: [str(tmp_path)],
     )
     with pytest.raises(Unreached, match="no socket found in"):
         find_process({}, 1)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
-from dnslb.model.cluster import ClusterReply, ClusterView
+from dnslb.model.election.cluster import ClusterReply, ClusterView
 from dnslbctl import client
 from tests.dnslbctl.members import Member, Tried, running
 from tests.doubles.operations import Shown, ep, lb, picture

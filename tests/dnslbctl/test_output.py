@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.api.text import without_joiners
-from dnslbctl.output import (
+from dnslbctl.text.output import (
     Terminal,
     addresses,
     clock,

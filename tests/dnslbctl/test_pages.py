@@ -12,14 +12,11 @@ from dnslb.api.codec import to_time
 from dnslb.control import serializers
 from dnslb.control.serializers import endpoint_chunks
 from dnslb.control.why import why_message
-from dnslb.model.cluster import ClusterView
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import OperatorState, Pause
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import MORE, NO_PROVIDER, Status, ZoneView
-from dnslbctl.display_terms import override_target
-from dnslbctl.endpoint_filters import sort_endpoints
-from dnslbctl.output import Terminal, sanitize, text_of, time_left
+from dnslb.model.views.status import MORE, NO_PROVIDER, Status, ZoneView
 from dnslbctl.pages.changes import changes_page, last_write, no_changes_in_period
 from dnslbctl.pages.endpoints import check_url, endpoints_page
 from dnslbctl.pages.events import event_line
@@ -28,6 +25,9 @@ from dnslbctl.pages.members import members_page
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.status import check_page, format_published_count, status_page
 from dnslbctl.pages.why import why_page
+from dnslbctl.state.endpoint_filters import sort_endpoints
+from dnslbctl.text.display_terms import override_target
+from dnslbctl.text.output import Terminal, sanitize, text_of, time_left
 from tests.dnslbctl.scenes import SCENES, TROUBLE
 from tests.doubles.operations import (
     ALONE,

@@ -19,12 +19,12 @@ from typing import Any
 import pytest
 
 from dnslb.errors import CommandRefused, NoLeader
-from dnslb.model.cluster import ClusterView
+from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl import cli
 from dnslbctl.__main__ import main
-from dnslbctl.raft_usage import DNSLBCTL, RAFTADMIN, RaftUsageError, parse_raft_command
-from dnslbctl.session import CommandSession
+from dnslbctl.connection.session import CommandSession
+from dnslbctl.usage.raft_usage import DNSLBCTL, RAFTADMIN, RaftUsageError, parse_raft_command
 from tests.dnslbctl.daemon import Daemon, running
 from tests.doubles.operations import WALL, change, entry, ep, lb, picture, row
 from tests.patience import PATIENCE_S, looks

@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
-from dnslbctl import prompt, raft_outcome
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
 from dnslbctl.__main__ import main
-from dnslbctl.raft_usage import COMMANDS
+from dnslbctl.command import prompt
+from dnslbctl.state import raft_outcome
+from dnslbctl.usage.raft_usage import COMMANDS
 from tests.dnslbctl.daemon import running
 from tests.doubles.operations import ep, lb, picture
 

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from dnslb.cli.ca import CertificateRequest
+from dnslb.cli.certificates.ca import CertificateRequest
 from dnslb.errors import CommandRefused, NoLeader
-from dnslb.model.cluster import ClusterReply
+from dnslb.model.election.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles
-from dnslbctl.raftadmin import quoted, to_snake
+from dnslbctl.raft.admin import quoted, to_snake
 from tests.dnslbctl.members import Member, Pki, Tried, options, running
 from tests.doubles.operations import Shown, picture
 from tests.patience import PATIENCE_S

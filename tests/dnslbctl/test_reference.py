@@ -12,7 +12,7 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.model.operator_commands import COMMAND_KINDS
 from dnslb.net.clock import FakeClock
 from dnslbctl import cli
-from dnslbctl.raft_usage import COMMANDS
+from dnslbctl.usage.raft_usage import COMMANDS
 from tests.doubles.operations import INFO, Shown, picture
 
 REFERENCE = Path(__file__).resolve().parents[2] / "docs" / "reference"

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.ca import CertificateRequest
-from dnslb.cli.certificate_roles_lifetimes import Role
-from dnslb.model.cluster import ClusterReply
+from dnslb.cli.certificates.ca import CertificateRequest
+from dnslb.cli.framework.certificate_roles_lifetimes import Role
+from dnslb.model.election.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.client import split_address
-from dnslbctl.session import split_members
+from dnslbctl.connection.session import split_members
 from tests.dnslbctl.members import Member, Pki, Tried, options, running
 from tests.doubles.operations import Shown, ep, lb, picture
 from tests.net.certificates import encrypt_key

@@ -10,11 +10,11 @@ import pytest
 
 from dnslb.control.serializers import endpoint_chunks
 from dnslb.model.operator_commands import Override
-from dnslb.model.status import Status
-from dnslbctl.endpoint_filters import filter_endpoints, sort_endpoints
+from dnslb.model.views.status import Status
 from dnslbctl.errors import Refused
-from dnslbctl.name_matching import is_endpoint, resolve_partial_name
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.endpoint_filters import filter_endpoints, sort_endpoints
+from dnslbctl.state.name_matching import is_endpoint, resolve_partial_name
+from dnslbctl.state.viewmodel import ViewModel
 from tests.console.test_viewmodel import snapshot
 from tests.doubles.operations import NOW, WALL, ep, lb, picture
 

@@ -10,9 +10,9 @@ import pytest
 
 from dnslb.election.state_codec import SavedState, to_bytes
 from dnslb.model.operator_commands import Pause, SetPause
-from dnslb.model.stored_state import StoredState
-from dnslbctl import raft_backup_writer
+from dnslb.model.state.stored_state import StoredState
 from dnslbctl.client import Failed
+from dnslbctl.raft import backup_writer as raft_backup_writer
 
 EMPTY = to_bytes(SavedState()).decode()
 PAUSED = to_bytes(SavedState(StoredState().apply(SetPause(Pause("", "why", "kim", 1.0))))).decode()

@@ -10,8 +10,8 @@ import pytest
 
 from dnslbctl.__main__ import main
 from dnslbctl.cli import Invocation
-from dnslbctl.read_commands import endpoints
-from dnslbctl.session import CommandSession
+from dnslbctl.command.read_commands import endpoints
+from dnslbctl.connection.session import CommandSession
 from tests.dnslbctl.daemon import running
 from tests.doubles.operations import ep, lb, picture
 

@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.model.status import Status
+from dnslb.model.views.status import Status
 from dnslb.net.watchable import Watchable
-from dnslbctl import streams, watch_mode
 from dnslbctl.__main__ import main
+from dnslbctl.command import watch_mode
+from dnslbctl.text import streams
 from tests.dnslbctl.daemon import Daemon, running
 from tests.dnslbctl.test_program import Screen
 from tests.doubles.operations import entry, ep, lb, picture

@@ -9,9 +9,9 @@ import trio
 
 from dnslb.errors import ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.names import marker_name
-from dnslb.providers.generic_provider import AsyncCache
+from dnslb.providers.common.generic_provider import AsyncCache
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
 from dnslb.providers.hosted.api import Batch, Listing
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
 
 PAGE = 10
 

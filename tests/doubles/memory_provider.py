@@ -16,12 +16,17 @@ import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.cname import CNAME, MANAGED_RTYPES
-from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import Capabilities, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
+from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.model.names import longest_zone
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import Capabilities, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
-from dnslb.providers import marker
-from dnslb.providers.cname import cname_conflict, cname_names, conflict_error, with_cname_blockers
+from dnslb.providers.common import marker
+from dnslb.providers.common.cname import (
+    cname_conflict,
+    cname_names,
+    conflict_error,
+    with_cname_blockers,
+)
 
 Call = Literal["find_zone", "read", "prepare", "send", "fence"]
 WRITES_KEPT_MAX = 10_000

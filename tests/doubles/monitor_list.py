@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import trio
 
 from dnslb.errors import SourceError
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.net.watchable import Watchable
 
 

@@ -11,17 +11,16 @@ from dataclasses import dataclass, field, replace
 
 from dnslb.control.serializers import InstanceInfo
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.current_time import Now
-from dnslb.model.health import DOWN, UNKNOWN, UP, Report, Verdict, VerdictState
-from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
+from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command, CommandReply, OperatorState
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import (
+from dnslb.model.views.status import (
     AgentView,
     ChangeView,
     Decision,
@@ -33,6 +32,7 @@ from dnslb.model.status import (
     StatusAlert,
     ZoneView,
 )
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report, Verdict, VerdictState
 from dnslb.net.watchable import Watchable
 from tests.reasons import decoded
 

@@ -15,11 +15,11 @@ import trio
 
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.errors import ConfigError, InvalidValue
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import UNKNOWN, VOTE_WORDS, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.votes.health import UNKNOWN, VOTE_WORDS, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import Deliver, Watched
 

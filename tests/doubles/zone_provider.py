@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 import trio
 
 from dnslb.errors import ProviderError
-from dnslb.model.lease import FencingToken, Takeover
-from dnslb.model.records import Capabilities, Plan, RRsetKey, WriteReceipt, ZoneReading
+from dnslb.model.dns.records import Capabilities, Plan, RRsetKey, WriteReceipt, ZoneReading
+from dnslb.model.election.lease import FencingToken, Takeover
 
 
 @dataclass

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 import trio
 
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
-from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.status import Severity
+from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.views.status import Severity
 from dnslb.net.clock import FakeClock
 from tests.doubles.kubernetes_api.direct import DirectObjects
 from tests.doubles.kubernetes_api.kinds import LEASES, Refused

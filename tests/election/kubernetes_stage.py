@@ -12,7 +12,7 @@ from dnslb.election.kubernetes.api_codec import KubernetesObjects, ObjectKind
 from dnslb.election.kubernetes.elector import ElectorContext, KubernetesElector, LeaseIdentity
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.errors import StoreError
-from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.net.clock import Clock, FakeClock
 from tests.election.kubernetes_twin import Door, MemoryServer
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import (
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     Member,

@@ -9,7 +9,7 @@ from trio.testing import MockClock
 from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.cluster_status import KubernetesCluster, instance_id_of
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import ClusterCommand
+from dnslb.model.election.cluster import ClusterCommand
 from tests.election.kubernetes_stage import Member, wait_holder
 from tests.election.kubernetes_twin import MemoryServer
 

@@ -10,7 +10,7 @@ from trio.testing import MockClock
 
 from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.errors import KubernetesRefusal, KubernetesThrottled
-from dnslb.model.lease import FencingToken
+from dnslb.model.election.lease import FencingToken
 from tests.election.kubernetes_stage import EPOCH, Member, holding, running, spec, wait_holder
 from tests.election.kubernetes_twin import Fate, MemoryServer
 

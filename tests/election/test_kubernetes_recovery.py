@@ -15,8 +15,8 @@ from dnslb.election.kubernetes.configmap_codec import STATE
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.state_store import NOTICE, KubernetesStateStore
 from dnslb.errors import KubernetesRefusal, StoreError
-from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.stored_state import StoredState
+from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.state.stored_state import StoredState
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import connector
 from tests.conformance.state_store import DRAIN, PAUSE, Published, applied, running

@@ -7,7 +7,7 @@ import pytest
 from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject
 from dnslb.election.kubernetes.lease import LeaseElection, from_spec, micro_time, to_spec
 from dnslb.errors import FenceLost
-from dnslb.model.lease import FencingToken
+from dnslb.model.election.lease import FencingToken
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, carry_out, plan_for, rrset
 from tests.election.kubernetes_steps import (

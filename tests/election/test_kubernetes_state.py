@@ -31,8 +31,14 @@ from dnslb.errors import (
     StoreError,
     StoreUncertain,
 )
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import Flaps, GuardMemory, OwnedRRset, RecordDecisions, StoredState
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.stored_state import (
+    Flaps,
+    GuardMemory,
+    OwnedRRset,
+    RecordDecisions,
+    StoredState,
+)
 from tests.conformance.state_store import (
     APPROVAL,
     DECISIONS,

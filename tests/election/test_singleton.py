@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.singleton import RUNS_MAX, SingletonElector, SlotFile, StateFileStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import LocalError
-from dnslb.model.lease import Lease, is_earlier_run
+from dnslb.model.election.lease import Lease, is_earlier_run
 from dnslb.net.clock import FakeClock
 
 

@@ -14,9 +14,9 @@ from dnslb.election import singleton
 from dnslb.election.singleton import RunStart, StateFileStore
 from dnslb.election.state_codec import SavedState, to_bytes
 from dnslb.errors import StoreError
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import (
+from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     HeldWithdrawals,

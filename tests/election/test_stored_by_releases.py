@@ -20,15 +20,15 @@ from dnslb.election.kubernetes.configmap_codec import (
     decode_configmap,
     encode_configmap,
 )
-from dnslb.election.raft.log import COMMAND
-from dnslb.election.raft.sqlite_store import SqliteStore
-from dnslb.election.raft.state_machine import ReplicatedStateMachine
+from dnslb.election.raft.consensus.log import COMMAND
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
+from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.election.singleton import StateFileStore
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
-from dnslb.model.provider_suffix_rules import PLACE_OF_ALL
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
+from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
 from dnslb.net.clock import FakeClock
 
 STORED = Path(__file__).parent / "stored"

@@ -12,12 +12,12 @@ from urllib.parse import parse_qsl, urlsplit
 
 import trio
 
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
 from dnslb.sources.prober import result
 from dnslb.sources.prober.checks.cname import TargetResolver
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.generated.scenario import internal_address, server_at
 from tests.generated.world import World

@@ -27,8 +27,8 @@ from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader
 from dnslb.net.clock import FakeClock
 from dnslb.net.dns.resolv_conf import ResolvConf
-from dnslb.net.sdnotify import SystemdNotifier
-from dnslb.net.subprocesses import SubprocessResult
+from dnslb.net.system.sdnotify import SystemdNotifier
+from dnslb.net.system.subprocesses import SubprocessResult
 from dnslb.sources.prober.prober import Prober
 from tests.doubles.hosted.api import SECRET
 from tests.generated import config_files, edges, hosted
@@ -277,11 +277,15 @@ def _replaced_edges(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[N
         "trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING": True,
         "trio._core._run._r": random.Random(source.random()),
         "trio.to_thread.run_sync": edges.run_without_thread,
-        "dnslb.net.file_io_timeouts.threading": SimpleNamespace(Thread=edges.ImmediateThread),
+        "dnslb.net.system.file_io_timeouts.threading": SimpleNamespace(
+            Thread=edges.ImmediateThread
+        ),
         "dnslb.net.clock.StallDetector.run": staticmethod(trio.sleep_forever),
         "dnslb.daemon.listeners.open_tcp": simulation.open_tcp,
         "dnslb.daemon.listeners.open_unix": simulation.open_unix,
-        "dnslb.daemon.kubernetes_discovery.watch.ApiSession": lambda _: simulation.kubernetes,
+        "dnslb.daemon.endpoints.kubernetes_discovery.watch.ApiSession": lambda _: (
+            simulation.kubernetes
+        ),
         "dnslb.net.dns.resolver.read_resolv_conf": lambda: ResolvConf(servers=(RESOLVER,)),
         "dnslb.net.dns.resolver.read_hosts": lambda name: (),
         "dnslb.net.local_address.socket": mock.Mock(socket=mock.Mock(side_effect=OSError)),

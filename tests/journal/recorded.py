@@ -14,15 +14,15 @@ from dnslb.decide.events_and_actions import (
     LoopStalled,
     StateLoaded,
 )
+from dnslb.journal.codec.line_format import FORMAT, HeaderLine, to_bytes
+from dnslb.journal.codec.output_codec import encode_log_entry
+from dnslb.journal.codec.step_encoder import StepEncoder
 from dnslb.journal.files import JournalFileWriter
-from dnslb.journal.line_format import FORMAT, HeaderLine, to_bytes
-from dnslb.journal.output_codec import encode_log_entry
-from dnslb.journal.step_encoder import StepEncoder
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.records import Failure
-from dnslb.model.status import LogEntry, Status
-from dnslb.model.stored_state import GuardMemory
+from dnslb.model.dns.records import Failure
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import GuardMemory
+from dnslb.model.views.status import LogEntry, Status
 from tests.decide.world import World
 
 DAY_S = 86400.0

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dnslb.journal.failover_time import estimate_detection_time, measure_update_time
-from dnslb.model.monitor import Monitor
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import ChangeView
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.views.status import ChangeView
 
 
 def monitor(url: str = "http://192.0.2.1:80", **options) -> Monitor:

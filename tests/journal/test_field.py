@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli import replay
+from dnslb.cli.history import replay
 
 JOURNALS = sorted(path.parent for path in Path(__file__).parent.glob("field/*/expected.json"))
 

@@ -8,15 +8,12 @@ from typing import get_args
 import pytest
 
 from dnslb.decide import events_and_actions
-from dnslb.journal.input_codec import EventReader, EventWriter
-from dnslb.journal.line_format import from_bytes, to_bytes
+from dnslb.journal.codec.input_codec import EventReader, EventWriter
+from dnslb.journal.codec.line_format import from_bytes, to_bytes
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.current_time import Now
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.merge_discovered_endpoints import Target
-from dnslb.model.operator_commands import Command
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import (
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import (
     Change,
     ConfirmedRRset,
     ExpectedRRset,
@@ -32,8 +29,11 @@ from dnslb.model.records import (
     WriteReceipt,
     ZoneReading,
 )
-from dnslb.model.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
-from dnslb.model.wildcards import Wildcard
+from dnslb.model.dns.wildcards import Wildcard
+from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.operator_commands import Command
+from dnslb.model.state.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.world import balancer, settings
 from tests.reasons import decoded
 
@@ -190,7 +190,7 @@ def test_examples_cover_every_event_type() -> None:
     ],
 )
 def test_codec_covers_every_field_of_manually_encoded_classes(kind, known) -> None:
-    """`journal/input_codec.py` writes these field by field."""
+    """`journal/codec/input_codec.py` writes these field by field."""
     assert [field.name for field in fields(kind)] == known.split()
 
 

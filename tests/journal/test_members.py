@@ -18,9 +18,9 @@ from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
 from dnslb.journal.queries import JournalArchive
-from dnslb.model.cluster import MemberAnswers
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import ChangeView, LogEntry
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.cluster import MemberAnswers
+from dnslb.model.views.status import ChangeView, LogEntry
 from tests.decide.world import World, balancer, settings
 from tests.doubles import operations
 from tests.journal.recorded import record

@@ -30,15 +30,15 @@ from dnslb.journal import files as files_module
 from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import read_lines
-from dnslb.model.availability import AvailabilityStats
-from dnslb.model.cluster import MemberAnswers
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
-from dnslb.model.merge_discovered_endpoints import Target
-from dnslb.model.monitor import Monitor
-from dnslb.model.records import Failure, RRsetKey, ServerLag, VerificationReport
-from dnslb.model.status import LogEntry
-from dnslb.model.stored_state import OwnedRRset, StoredState
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import Failure, RRsetKey, ServerLag, VerificationReport
+from dnslb.model.election.cluster import MemberAnswers
+from dnslb.model.state.stored_state import OwnedRRset, StoredState
+from dnslb.model.views.status import LogEntry
+from dnslb.model.votes.availability import AvailabilityStats
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import record
 

@@ -10,13 +10,13 @@ import trio
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.errors import HistoryUnavailable
 from dnslb.journal import recorder
+from dnslb.journal.codec.line_format import HeaderLine, LogEntryLine, to_bytes
 from dnslb.journal.files import JournalFileWriter, list_journal_files
-from dnslb.journal.line_format import HeaderLine, LogEntryLine, to_bytes
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import all_files
 from dnslb.journal.recorder import JournalRecorder
 from dnslb.model.current_time import Now
-from dnslb.model.status import LogEntry
+from dnslb.model.views.status import LogEntry
 from dnslb.net.clock import Clock
 from tests.decide.world import balancer, settings
 from tests.patience import PATIENCE_S

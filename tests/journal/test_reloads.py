@@ -11,11 +11,11 @@ from dnslb.control.why import why_message
 from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.replay import replay
-from dnslb.journal.what_if_config import simulate_what_if
-from dnslb.journal.what_if_outage import simulate_outage
-from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
-from dnslb.model.merge_discovered_endpoints import Target
-from dnslb.model.monitor import Monitor
+from dnslb.journal.what_if.config import simulate_what_if
+from dnslb.journal.what_if.outage import simulate_outage
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.checks.monitor import Monitor
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import record
 

@@ -8,11 +8,11 @@ import pytest
 
 from dnslb.errors import HistoryUnavailable
 from dnslb.journal.queries import JournalArchive
-from dnslb.journal.simulated_controller import SimulatedChange
-from dnslb.journal.what_if_config import simulate_what_if
-from dnslb.journal.what_if_diff import ChangeComparison, compare
-from dnslb.model.records import Change, RRset, RRsetKey
-from dnslb.model.status import ChangeView
+from dnslb.journal.what_if.config import simulate_what_if
+from dnslb.journal.what_if.diff import ChangeComparison, compare
+from dnslb.journal.what_if.simulated_controller import SimulatedChange
+from dnslb.model.dns.records import Change, RRset, RRsetKey
+from dnslb.model.views.status import ChangeView
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import Pair, record
 

@@ -7,12 +7,13 @@ import logging
 
 import pytest
 
-from dnslb.cli import plan, replay, simulate
+from dnslb.cli.history import replay, simulate
+from dnslb.cli.zones import plan
 from dnslb.decide.controller import Controller
 from dnslb.errors import DnslbError
-from dnslb.journal import simulated_controller as simulation_module, what_if_outage as outage_module
 from dnslb.journal.files import DIRECTORY
 from dnslb.journal.queries import JournalArchive
+from dnslb.journal.what_if import outage as outage_module, simulated_controller as simulation_module
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import have_trouble, record
 

@@ -8,10 +8,10 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dnslb.daemon.metrics_observer import MetricsObserver
-from dnslb.metrics.endpoint_availability import ENDPOINTS_MAX, EndpointTally
-from dnslb.metrics.families import Counters, families
-from dnslb.model.status import LoadBalancerView
+from dnslb.control.metrics.endpoint_availability import ENDPOINTS_MAX, EndpointTally
+from dnslb.control.metrics.families import Counters, families
+from dnslb.daemon.observe.metrics_observer import MetricsObserver
+from dnslb.model.views.status import LoadBalancerView
 from tests.doubles.operations import ALONE, NOW, change, ep, lb, picture
 from tests.metrics.test_families import BUILD, samples_of
 

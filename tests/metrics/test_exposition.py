@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
-from dnslb.metrics.exposition import Family, Histogram, number
+from dnslb.control.metrics.exposition import Family, Histogram, number
 
 TEXT = st.text()
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from dnslb.metrics.endpoint_availability import EndpointTally
-from dnslb.metrics.exposition import Histogram
-from dnslb.metrics.families import (
+from dnslb.control.metrics.endpoint_availability import EndpointTally
+from dnslb.control.metrics.exposition import Histogram
+from dnslb.control.metrics.families import (
     SYNC_MS_BOUNDS,
     BuildInfo,
     CheckCounters,
@@ -20,11 +20,11 @@ from dnslb.metrics.families import (
     families,
     total,
 )
-from dnslb.model.cluster import ClusterView
-from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.dns.records import ServerLag
+from dnslb.model.election.cluster import ClusterView
+from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import OperatorState, Pause
-from dnslb.model.records import ServerLag
-from dnslb.model.status import Status, ZoneView
+from dnslb.model.views.status import Status, ZoneView
 from tests.doubles.operations import ALONE, NOW, WALL, change, ep, lb, picture, row
 
 BUILD = BuildInfo("0.1.0", "singleton", "file", "here", NOW.later(-60))

@@ -1,6 +1,6 @@
 """`dnslb_alerts` has one series for each kind of root cause."""
 
-from dnslb.metrics.alerts import root_cause_counts
+from dnslb.control.metrics.alerts import root_cause_counts
 from tests.dnslbctl.test_alert_groups import WWW, healthy, linked, unmanaged
 
 

@@ -9,10 +9,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.metrics.exposition import CONTENT_TYPE
-from dnslb.metrics.families import BuildInfo, Counters
-from dnslb.metrics.server import LIMITS, make_handler
-from dnslb.model.lease import Lease
+from dnslb.control.metrics.exposition import CONTENT_TYPE
+from dnslb.control.metrics.families import BuildInfo, Counters
+from dnslb.control.metrics.server import LIMITS, make_handler
+from dnslb.model.election.lease import Lease
 from dnslb.net.clock import FakeClock
 from dnslb.net.http.messages import Handler, HttpError, ServerRequest
 from dnslb.net.http.server import HttpServer

@@ -3,9 +3,9 @@
 import pytest
 
 from dnslb.errors import InvalidValue, PlanRefused
+from dnslb.model.balancers.loadbalancer import address_of, rtype_of
 from dnslb.model.cname import to_target
-from dnslb.model.loadbalancer import address_of, rtype_of
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 
 ZONE, NAME = "example.org", "www.example.org"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.drain_safety import classify_remainder
+from dnslb.model.views.drain_safety import classify_remainder
 
 
 @pytest.mark.parametrize(

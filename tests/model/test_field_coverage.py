@@ -12,13 +12,19 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from dnslb.config.table_keys import ENDPOINT_KEYS, LB_KEYS
+from dnslb.config.tables.table_keys import ENDPOINT_KEYS, LB_KEYS
+from dnslb.model.balancers.loadbalancer import (
+    ANY_ADDRESS,
+    Endpoint,
+    EndpointSource,
+    LoadBalancer,
+    Policy,
+)
+from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.cname import CnameCheck
-from dnslb.model.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
-from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Policy
-from dnslb.model.merge_discovered_endpoints import Target, with_discovered_endpoints
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors
 from tests.tidy import ROOT
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
-from dnslb.config.table_keys import ENDPOINT_KEYS, GUARD_KEYS, KEYS
+from dnslb.config.tables.table_keys import ENDPOINT_KEYS, GUARD_KEYS, KEYS
 from dnslb.model.fingerprint import fingerprint
 from tests.model.release_digests.compute import HERE, compute
 from tests.tidy import ROOT

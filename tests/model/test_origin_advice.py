@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.response_origin import OriginNote
-from dnslb.model.response_origin_advice import PassingCheck, summarize_origins
-from dnslb.sources.prober.checks.http import request_target
+from dnslb.advice.response_origin import PassingCheck, summarize_origins
+from dnslb.model.balancers.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.response_origin import OriginNote
+from dnslb.sources.prober.checks.web.http import request_target
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from dnslb.model.rate_limit import CallLimits, Cost, RateLimit, RoutineBudget
+from dnslb.model.dns.rate_limit import CallLimits, Cost, RateLimit, RoutineBudget
 
 CLOUDFLARE = CallLimits((RateLimit(1200, 300.0),))
 

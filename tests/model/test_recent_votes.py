@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.recent_votes import MINUTES, RecentVotes
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
+from dnslb.model.votes.recent_votes import MINUTES, RecentVotes
 
 HOUR = 1_767_225_600.0  # a full one
 FIRST, SECOND, THIRD = (Monitor.from_url(f"tcp://192.0.2.{i}:80") for i in (1, 2, 3))

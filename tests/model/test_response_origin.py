@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.model.response_origin import is_stale, origin_of, passed_through_cache
+from dnslb.model.checks.response_origin import is_stale, origin_of, passed_through_cache
 
 MODIFIED = "Tue, 14 Nov 2023 22:13:20 GMT"  # 1,700,000,000
 

@@ -6,7 +6,7 @@ from itertools import permutations
 
 import pytest
 
-from dnslb.model.status import changed_views
+from dnslb.model.views.status import changed_views
 from tests.doubles.operations import ep, lb
 
 ENDPOINT = ep("tcp://192.0.2.1:80")

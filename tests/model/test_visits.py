@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.auto_checks import (
+from dnslb.model.balancers.auto_checks import (
     HAS_SITE,
     LIVING,
     PAGE,
@@ -13,10 +14,8 @@ from dnslb.model.auto_checks import (
     DetectionResult,
     StoredAutoCheck,
     checks_before_detection,
-    describe_detection_failure,
     detect_check,
     detection_checks,
-    detection_failure_advice,
     detection_result,
     endpoints_of,
     is_weaker,
@@ -24,9 +23,9 @@ from dnslb.model.auto_checks import (
     with_auto_checks,
     works_for_majority,
 )
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 
 NAME = "www.example.org"
 ELSEWHERE = (

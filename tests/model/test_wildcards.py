@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.wildcards import Wildcard, find_wildcards
+from dnslb.model.dns.wildcards import Wildcard, find_wildcards
 
 ZONE = "example.org"
 RECORDS = [

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.net import file_io_timeouts
-from dnslb.net.file_io_timeouts import call_with_timeout, read_file
+from dnslb.net.system import file_io_timeouts
+from dnslb.net.system.file_io_timeouts import call_with_timeout, read_file
 
 
 @pytest.fixture(autouse=True)

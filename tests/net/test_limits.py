@@ -9,7 +9,7 @@ import pytest
 
 SHOW = """
 import resource, sys
-from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit
+from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit
 resource.setrlimit(resource.RLIMIT_NOFILE, (int(sys.argv[1]), int(sys.argv[2])))
 raise_descriptor_limit()
 print(*resource.getrlimit(resource.RLIMIT_NOFILE))

@@ -15,8 +15,8 @@ import pytest
 from dnslb.agent import main as agent_main
 from dnslb.cli.main import run as run_dnslb
 from dnslb.daemon import process
-from dnslb.net import log_queue
-from dnslb.net.log_queue import LogQueue, dropped_log_lines
+from dnslb.net.system import log_queue
+from dnslb.net.system.log_queue import LogQueue, dropped_log_lines
 from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S
 

@@ -15,12 +15,12 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.net.sdnotify import STATUS_CHARACTERS_MAX, SystemdNotifier
+from dnslb.net.system.sdnotify import STATUS_CHARACTERS_MAX, SystemdNotifier
 
 HANGS = """
 import time
 import trio
-from dnslb.net.sdnotify import SystemdNotifier
+from dnslb.net.system.sdnotify import SystemdNotifier
 
 async def main():
     async with trio.open_nursery() as nursery:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.net.subprocesses import run_command, without_secrets
+from dnslb.net.system.subprocesses import run_command, without_secrets
 
 
 async def test_command_gets_stdin_but_no_secrets_and_returns_output_tail() -> None:

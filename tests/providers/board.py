@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.api.alert_kinds import entry_of
-from dnslb.model.status import NO_FACTS, AlertFacts
+from dnslb.model.views.status import NO_FACTS, AlertFacts
 
 
 class Board:

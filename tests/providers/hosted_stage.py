@@ -12,10 +12,10 @@ from typing import Any, Generic, TypeVar
 
 import pytest
 
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Capabilities, RRset, RRsetKey, ZoneReading
-from dnslb.providers import marker
-from dnslb.providers.generic_provider import ServiceProvider
+from dnslb.model.dns.records import Capabilities, RRset, RRsetKey, ZoneReading
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
+from dnslb.providers.common.generic_provider import ServiceProvider
 from dnslb.providers.octodns.worker_protocol import ProviderClass
 from tests.conformance.provider import (
     ALIAS,

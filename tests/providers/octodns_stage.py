@@ -11,10 +11,11 @@ from typing import Any
 import trio
 
 from dnslb.errors import DnslbError
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Capabilities, Change, Plan, RRset, RRsetKey, WriteReceipt
+from dnslb.model.dns.records import Capabilities, Change, Plan, RRset, RRsetKey, WriteReceipt
+from dnslb.model.election.lease import FencingToken
 from dnslb.ports import PreparedWrite
-from dnslb.providers.generic_provider import ServiceFence, ServiceProvider
+from dnslb.providers.common.generic_provider import ServiceFence, ServiceProvider
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneSnapshot
 from dnslb.providers.octodns import worker_protocol
 from dnslb.providers.octodns.class_loader import (
     ProviderClassError,
@@ -26,7 +27,6 @@ from dnslb.providers.octodns.worker import TaskExecutor
 from dnslb.providers.octodns.worker_pool import Worker, WorkerPool, to_error
 from dnslb.providers.octodns.worker_protocol import ProviderClass, Task, TaskResult
 from dnslb.providers.octodns.write_behaviour import WriteBehaviour
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneSnapshot
 from tests.doubles.octodns_shelf import NAME, Zone, change_zone, read_zone
 
 ZONE = "example.org"

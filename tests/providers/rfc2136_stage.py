@@ -9,8 +9,8 @@ import dns.update
 import trio
 
 from dnslb.model.current_time import Now
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 from dnslb.providers.bind.primary_server import TsigKey

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Mapping
 
 import pytest
 
-from dnslb.model.lease import FencingToken
-from dnslb.model.rate_limit import RateLimit
-from dnslb.model.records import RRset, RRsetKey
-from dnslb.providers import marker
+from dnslb.model.dns.rate_limit import RateLimit
+from dnslb.model.dns.records import RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from dnslb.providers.route53.credentials import AwsCredentials
 from dnslb.providers.route53.provider import Route53Api, Route53Provider
 from tests.conformance.provider import ALIAS, ALIAS_TARGET, INNER_ZONE, NAMES, RECORDS, TOKEN, ZONE

@@ -18,9 +18,9 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.records import RRsetKey
-from dnslb.providers import marker
+from dnslb.model.dns.records import RRsetKey
 from dnslb.providers.autodns.provider import AutoDnsProvider
+from dnslb.providers.common import marker
 from tests.doubles.autodns.server import Seen
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns_stage import API, TOKEN, WWW, ZONE, Stage, a, marker_record

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal
-from dnslb.model.status import NO_FACTS, AlertFacts, Severity
+from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 from dnslb.net.clock import FakeClock
 from dnslb.providers.autodns.account_alerts import CHECK_INTERVAL_S, CHECK_RETRY_S, FIRST_CHECK_S
 from tests.doubles.autodns.server import PASSWORD

@@ -21,8 +21,8 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRsetKey, WriteReceipt
+from dnslb.model.dns.records import Change, Plan, RRsetKey, WriteReceipt
+from dnslb.model.election.lease import FencingToken
 from dnslb.providers.autodns.provider import AutoDnsProvider
 from tests.doubles.autodns.server import HTML, Seen
 from tests.doubles.autodns.zones import record

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal
-from dnslb.net.file_io_timeouts import SecretFile
+from dnslb.net.system.file_io_timeouts import SecretFile
 from tests.doubles.autodns.server import PASSWORD, USER
 from tests.providers.autodns_stage import WWW, ZONE, Stage, a
 from tests.providers.board import Board

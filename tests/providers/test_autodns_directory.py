@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.providers.generic_provider import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX
+from dnslb.providers.common.generic_provider import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns_stage import TOKEN, WWW, ZONE, Stage, a, marker_record
 

@@ -7,8 +7,8 @@ from urllib.parse import quote
 
 from hypothesis import given, strategies as st
 
-from dnslb.providers.http_dump import BODY_LENGTH_MAX, HttpDumpFormatter
-from dnslb.providers.redaction import HIDDEN
+from dnslb.providers.common.http_dump import BODY_LENGTH_MAX, HttpDumpFormatter
+from dnslb.providers.common.redaction import HIDDEN
 
 SECRETS = st.text(min_size=6, max_size=20).filter(lambda text: "*" not in text)
 

@@ -13,9 +13,9 @@ from dnslb.errors import (
     ProviderError,
     ProviderRefusal,
 )
-from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.ports import Fence
-from dnslb.providers import marker
+from dnslb.providers.common import marker
 from tests.doubles.autodns.server import Seen
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns_stage import TOKEN, WWW, ZONE, Stage, a, marker_record

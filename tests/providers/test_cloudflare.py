@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from tests.conformance.cname import FIRST, SECOND, cname
 from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, plan_for, rrset
 from tests.doubles.hosted.api import SECRET, Fault, Reply

@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import ProviderConflict
-from dnslb.model.records import Failure, WriteOutcome
+from dnslb.model.dns.records import Failure, WriteOutcome
 from tests.conformance.convergence import A, B, C, Driven
 from tests.conformance.provider import WWW, ZONE
 from tests.decide.world import balancer, endpoint

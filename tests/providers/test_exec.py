@@ -13,7 +13,7 @@ import trio
 from dnslb.config.config import Config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
 from dnslb.net.clock import Clock
 from dnslb.providers.exec import command as command_module, provider as provider_module
 from dnslb.providers.exec.command import DnsCommand

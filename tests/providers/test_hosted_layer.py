@@ -9,13 +9,13 @@ import trio
 import trio.testing
 
 from dnslb.errors import FenceLost, ProviderConflict, ProviderRefusal, ProviderTemporary
-from dnslb.model.lease import FencingToken
-from dnslb.model.rate_limit import RateLimit
-from dnslb.model.records import RRset, RRsetKey
+from dnslb.model.dns.rate_limit import RateLimit
+from dnslb.model.dns.records import RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import FakeClock
 from dnslb.ports import Alerts
-from dnslb.providers import marker
-from dnslb.providers.call_budget import CallBudget, urgent_calls
+from dnslb.providers.common import marker
+from dnslb.providers.common.call_budget import CallBudget, urgent_calls
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
 from tests.conformance.fence import FenceBench, FenceSuite, fence_of

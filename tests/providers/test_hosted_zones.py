@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.model.lease import Takeover
-from dnslb.model.records import RRsetKey
-from dnslb.providers import marker
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.lease import Takeover
+from dnslb.providers.common import marker
 from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, rrset, write
 from tests.doubles.hosted.api import Fault
 from tests.doubles.route53_moto import error

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import FenceLost, InvalidValue, MarkerChanged, ProviderRefusal
-from dnslb.model.lease import FencingToken, Takeover, next_run_nonce
-from dnslb.providers import marker
+from dnslb.model.election.lease import FencingToken, Takeover, next_run_nonce
+from dnslb.providers.common import marker
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=12)
 TOKENS = st.builds(FencingToken, TEXTS, *[st.integers(0, 10**17)] * 2, TEXTS)

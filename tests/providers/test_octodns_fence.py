@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import FenceLost, InvalidValue, OutcomeUnknown, ProviderRefusal
-from dnslb.model.lease import FencingToken
+from dnslb.model.election.lease import FencingToken
 from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.providers.octodns_stage import AFTER, BEFORE, SECRET, TOKEN, ZONE, Stage, change, plan
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRsetKey
+from dnslb.model.election.lease import FencingToken
 from dnslb.providers.octodns.adapters.selection import with_defaults
 from dnslb.providers.octodns.class_loader import load_class
 from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, rrset

@@ -10,8 +10,8 @@ from urllib.parse import quote, quote_plus
 import pytest
 from hypothesis import given, strategies as st
 
+from dnslb.providers.common.redaction import HIDDEN
 from dnslb.providers.octodns.class_loader import SecretScrubber, to_single_line
-from dnslb.providers.redaction import HIDDEN
 
 SECRET = 'gehe/im\'s "wort"\\+ä'
 

@@ -16,12 +16,12 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
-from dnslb.net.file_io_timeouts import SecretFile
-from dnslb.providers import marker
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
+from dnslb.net.system.file_io_timeouts import SecretFile
+from dnslb.providers.common import marker
+from dnslb.providers.common.redaction import HIDDEN
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
-from dnslb.providers.redaction import HIDDEN
 from tests.system.pdns import KEY, Pdns, pdns, pdns_server, rrset
 
 __all__ = ["pdns", "pdns_server"]

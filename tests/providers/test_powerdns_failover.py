@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.model.records import RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetKey
 from tests.patience import PATIENCE_S
 from tests.providers.test_powerdns import AFTER, BEFORE, MARKER, WWW, ZONE, answer, provider, write
 from tests.system.pdns import Pdns, pdns, pdns_server, rrset, start_pdns

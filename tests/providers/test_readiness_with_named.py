@@ -17,7 +17,7 @@ from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.errors import ProviderRefusal
-from dnslb.model.records import Change, Plan, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.net.clock import Clock
 from tests.patience import PATIENCE_S
 from tests.providers.board import Board

@@ -18,14 +18,14 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.lease import FencingToken, Takeover
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.ports import Fence
-from dnslb.providers import marker
 from dnslb.providers.bind.fence import Rfc2136Fence
 from dnslb.providers.bind.provider import Rfc2136Provider
 from dnslb.providers.bind.reader import PrimaryZoneReader
 from dnslb.providers.bind.update_messages import DynamicUpdate
+from dnslb.providers.common import marker
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import (
     API,

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
-from dnslb.model.records import ZoneReading
+from dnslb.model.dns.records import ZoneReading
 from dnslb.providers.bind.primary_server import TsigKey, load_key
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.providers.rfc2136_peer import HOST, PORT, Peer, answer

@@ -15,8 +15,8 @@ import pytest
 import trio
 
 from dnslb.errors import FenceLost, ProviderRefusal
-from dnslb.model.lease import FencingToken, Takeover
-from dnslb.model.records import Plan, RRset, RRsetKey, ZoneReading
+from dnslb.model.dns.records import Plan, RRset, RRsetKey, ZoneReading
+from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.providers.bind import connections
 from dnslb.providers.bind.provider import PreparedUpdate, Rfc2136Provider
 from tests.providers.rfc2136_stage import ZONE, a, change, fence_of, plan, provider_on, records

@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
-from dnslb.model.records import RRsetKey
-from dnslb.model.wildcards import Wildcard
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.wildcards import Wildcard
 from dnslb.providers.bind.connections import QUERIES_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.provider import TRANSFER_NAMES_MIN, Rfc2136Provider

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
-from dnslb.model.records import Change, Plan, RRset
+from dnslb.model.dns.records import Change, Plan, RRset
 from dnslb.providers.bind import connections
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import (

@@ -18,7 +18,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
 from dnslb.net.dns.wire import BadMessage, DnsRequest, encode_name, query, sign
 from dnslb.providers.bind import provider as rfc2136
 from dnslb.providers.bind.connections import DnsServerClient

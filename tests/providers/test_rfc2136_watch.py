@@ -15,8 +15,8 @@ import trio.testing
 from hypothesis import given, strategies as st
 
 from dnslb.errors import ProviderError
-from dnslb.model.lease import Takeover
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.lease import Takeover
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import encode_name

@@ -15,7 +15,7 @@ import trio
 import trio.testing
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.dns.wire import query
 from dnslb.providers.bind.connections import UPDATES_MAX
 from dnslb.providers.bind.provider import BATCH_MAX, PreparedUpdate, Rfc2136Provider

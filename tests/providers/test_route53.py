@@ -18,7 +18,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.records import RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.hosted.api import Batch
 from dnslb.providers.hosted.condition_probe import BatchConditionProbe
 from dnslb.providers.route53.credentials import AwsCredentials
@@ -272,7 +272,7 @@ async def test_unusable_listing_is_an_error_and_not_an_empty_zone(
 async def test_failed_batch_is_classified(
     bench: Route53Bench, monkeypatch: pytest.MonkeyPatch, reply: Reply, kind: type[ProviderError]
 ) -> None:
-    monkeypatch.setattr("dnslb.providers.http_api.THROTTLE_PAUSES_S", (0.001,))
+    monkeypatch.setattr("dnslb.providers.common.http_api.THROTTLE_PAUSES_S", (0.001,))
     await fence_of(bench).take(ZONE, TOKEN)
     bench.aws.faults.append(Fault("POST", "/rrset/", reply, times=2))
     with pytest.raises(kind):
@@ -283,7 +283,7 @@ async def test_failed_batch_is_classified(
 async def test_throttled_batch_is_repeated(
     bench: Route53Bench, monkeypatch: pytest.MonkeyPatch, code: str
 ) -> None:
-    monkeypatch.setattr("dnslb.providers.http_api.THROTTLE_PAUSES_S", (0.001, 0.001))
+    monkeypatch.setattr("dnslb.providers.common.http_api.THROTTLE_PAUSES_S", (0.001, 0.001))
     bench.aws.faults.append(Fault("POST", "/rrset/", error(400, code, "busy"), times=2))
     assert await fail_over(bench, WITHDRAWN) == ["GET", "POST", "POST", "POST", "GET"]
 

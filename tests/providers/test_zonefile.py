@@ -24,8 +24,8 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock, FakeClock
 from dnslb.providers.zonefile import (
     disk as disk_module,

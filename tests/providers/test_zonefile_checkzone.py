@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRset, RRsetKey, ServerSerial
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, ServerSerial
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile import checkzone as checkzone_module
 from dnslb.providers.zonefile.checkzone import KIND, ROWS_MAX, NewZoneFileCheck

@@ -10,7 +10,7 @@ from textwrap import dedent
 import pytest
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.providers.zonefile.edit import apply_plan, locate_entries, next_serial, rrsets_of
 from dnslb.providers.zonefile.parser import ZoneText, parse
 

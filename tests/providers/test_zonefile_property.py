@@ -15,7 +15,7 @@ import pytest
 from hypothesis import event, given, settings, strategies as st
 
 from dnslb.errors import ProviderRefusal
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.providers.zonefile.edit import apply_plan, locate_entries, rrsets_of
 from dnslb.providers.zonefile.lint import find_zone_errors
 from dnslb.providers.zonefile.parser import ZoneFileEntry, ZoneText, parse

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.model.records import RRsetKey, ZoneReading
+from dnslb.model.dns.records import RRsetKey, ZoneReading
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from tests.conformance.provider import API, WWW, ZONE, carry_out, plan_for, rrset
 

@@ -11,8 +11,8 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.current_time import Now
-from dnslb.model.readiness import WriteBlocked
-from dnslb.model.records import ServedText
+from dnslb.model.dns.readiness import WriteBlocked
+from dnslb.model.dns.records import ServedText
 from dnslb.net.clock import Clock
 from dnslb.providers.zonefile.parser import ZoneText, parse
 from dnslb.providers.zonefile.reload import ReloadCommand

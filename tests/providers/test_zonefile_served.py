@@ -9,8 +9,8 @@ import trio
 import trio.lowlevel
 import trio.testing
 
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, Rollback, RRset, RRsetKey, ServerSerial
+from dnslb.model.dns.records import Change, Plan, Rollback, RRset, RRsetKey, ServerSerial
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from dnslb.providers.zonefile import reload_verification as served_module
 from dnslb.providers.zonefile.provider import ZoneFileProvider

@@ -21,12 +21,12 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     ZonesPossiblyChanged,
 )
-from dnslb.journal.line_format import AlertLine, AlertListLine, DnsChangeLine, to_bytes
-from dnslb.journal.output_codec import OPEN
+from dnslb.journal.codec.line_format import AlertLine, AlertListLine, DnsChangeLine, to_bytes
+from dnslb.journal.codec.output_codec import OPEN
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.records import Failure
+from dnslb.model.dns.records import Failure
+from dnslb.model.state.decision_settings import Settings
 from tests.decide.visitors import REFUSED, report, visited
 from tests.decide.world import World, balancer, endpoint, settings
 from tests.doubles.operations import ALONE, INFO

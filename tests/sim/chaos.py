@@ -7,9 +7,9 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from dnslb.election.raft.core import Effects, RaftMember
-from dnslb.election.raft.lease import LAN, WAN
-from dnslb.election.raft.log import RaftConfiguration, RaftLog, regular_command
+from dnslb.election.raft.consensus.core import Effects, RaftMember
+from dnslb.election.raft.consensus.lease import LAN, WAN
+from dnslb.election.raft.consensus.log import RaftConfiguration, RaftLog, regular_command
 from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore

@@ -15,17 +15,17 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from dnslb.election.raft.core import Effects, RaftMember, RaftSettings
-from dnslb.election.raft.handshake import LocalIdentity, why_refused
-from dnslb.election.raft.lease import DRIFT, LAN, RaftTimings
-from dnslb.election.raft.log import (
+from dnslb.election.raft.consensus.core import Effects, RaftMember, RaftSettings
+from dnslb.election.raft.consensus.lease import DRIFT, LAN, RaftTimings
+from dnslb.election.raft.consensus.log import (
     AcceptedRun,
     RaftConfiguration,
     RaftLog,
     RaftServer,
     bootstrap_entry,
 )
-from dnslb.election.raft.messages import from_bytes, to_bytes
+from dnslb.election.raft.consensus.messages import from_bytes, to_bytes
+from dnslb.election.raft.network.handshake import LocalIdentity, why_refused
 from dnslb.errors import StoreError
 from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore, PowerLost

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import trio
 
-from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.handover.context import HandoverContext
 from dnslb.daemon.handover.leader import Handover
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
@@ -22,10 +22,9 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.decision_settings import ProviderSettings, Settings
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
-from dnslb.model.records import (
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import (
     Capabilities,
     Failure,
     ReadOutcome,
@@ -33,6 +32,7 @@ from dnslb.model.records import (
     WriteReceipt,
     ZoneReading,
 )
+from dnslb.model.state.decision_settings import ProviderSettings, Settings
 
 OK, DOWN, HANGS, DENIED, THROTTLED = "ok", "down", "hangs", "denied", "throttled"
 ENDPOINTS = (Endpoint(Monitor("tcp", "192.0.2.1", 80), "192.0.2.1"),)

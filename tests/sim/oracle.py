@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslb.election.raft.core import Effects, RaftMember
-from dnslb.election.raft.log import RaftEntry
-from dnslb.election.raft.messages import (
+from dnslb.election.raft.consensus.core import Effects, RaftMember
+from dnslb.election.raft.consensus.log import RaftEntry
+from dnslb.election.raft.consensus.messages import (
     AppendEntries,
     AppendEntriesReply,
     RequestVote,

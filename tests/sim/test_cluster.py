@@ -12,8 +12,8 @@ from functools import partial
 
 import pytest
 
-from dnslb.election.raft.core import RaftMember
-from dnslb.election.raft.log import RaftInvariantError, RaftLog
+from dnslb.election.raft.consensus.core import RaftMember
+from dnslb.election.raft.consensus.log import RaftInvariantError, RaftLog
 from tests.sim import ablations
 from tests.sim.chaos import Chaos, Plan
 from tests.sim.oracle import Broken

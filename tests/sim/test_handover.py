@@ -10,9 +10,9 @@ import trio.testing
 
 from dnslb.decide.events_and_actions import ZoneRead
 from dnslb.election.provider_outage_handover import HandoverPolicy
-from dnslb.model.rate_limit import CallLimits, RateLimit
-from dnslb.model.records import Failure, ReadOutcome
-from dnslb.model.successor_probe_messages import ProbeRequest, ProbeTarget
+from dnslb.model.dns.rate_limit import CallLimits, RateLimit
+from dnslb.model.dns.records import Failure, ReadOutcome
+from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTarget
 from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, TIMEOUT_S, Member, World
 
 FAULT_AT = 20.0

@@ -6,10 +6,10 @@ from collections.abc import Collection
 
 import trio
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
-from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.patience import PATIENCE_S
 

@@ -13,10 +13,10 @@ import httpx
 import trio
 import trio.testing
 
-from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.model.health import Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import Report
 from dnslb.net.clock import Clock
 from dnslb.net.http.server_connection import HttpLimits, RejectionReason
 from dnslb.net.tls import TlsFiles, client_context

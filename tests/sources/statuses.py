@@ -6,8 +6,8 @@ import json
 
 from hypothesis import strategies as st
 
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.receiver.codec import MatchedVotes, WireMonitors
 
 HTTP = Monitor("http", "10.0.0.1", 80)

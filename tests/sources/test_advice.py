@@ -10,17 +10,18 @@ import pytest
 import trio
 import trustme
 
-from dnslb.model.auto_checks import PAGE
-from dnslb.model.health import DOWN, Report
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.auto_checks import PAGE
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, Report
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.checks import http, http_diagnosis
-from dnslb.sources.prober.checks.http import TrustStore
-from dnslb.sources.prober.checks.http_codec import NOT_HTTP
-from dnslb.sources.prober.checks.http_diagnosis import excerpt_of
+from dnslb.sources.prober.checks.diagnosis import http_diagnosis
+from dnslb.sources.prober.checks.diagnosis.http_diagnosis import excerpt_of
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.codec import NOT_HTTP
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.prober import Prober
 from tests.patience import PATIENCE_S
 from tests.sources import both_ways, endpoints

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.sources.prober.checks.http_body_decoding import decompress, to_utf8
-from dnslb.sources.prober.checks.http_codec import SEARCHED_BYTES_MAX, CheckExchange
-from dnslb.sources.prober.checks.http_cookies import COOKIES_MAX, cookie_header, store_cookies
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks.web.body_decoding import decompress, to_utf8
+from dnslb.sources.prober.checks.web.codec import SEARCHED_BYTES_MAX, CheckExchange
+from dnslb.sources.prober.checks.web.cookies import COOKIES_MAX, cookie_header, store_cookies
 from tests.doubles.nginx import free_ports, nginx
 from tests.sources.both_ways import check
 

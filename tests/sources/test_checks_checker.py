@@ -12,10 +12,10 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.errors import LocalError
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
-from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import NOTHING_ASKED, SUCCESS, CheckResult, RunningCheck, failed
 from tests.patience import PATIENCE_S
 from tests.reasons import outcome

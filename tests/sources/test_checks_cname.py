@@ -8,16 +8,16 @@ from functools import partial
 import pytest
 import trio
 
-from dnslb.model.loadbalancer import Endpoint, cname_endpoint
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.loadbalancer import Endpoint, cname_endpoint
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.dns import resolver as resolver_module
 from dnslb.net.dns.name_watcher import TTL_S_MIN, LookupFailed, LookupResult
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.cname import HostAddresses, TargetResolver, check_any_address
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors
 from tests.patience import PATIENCE_S

@@ -11,11 +11,11 @@ import trio
 
 from dnslb.compat.reasons import decode_reason
 from dnslb.errors import InvalidValue
-from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import exec as exec_check
-from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.receiver.codec import read_monitors
 from tests.reasons import outcome
 from tests.sources import both_ways

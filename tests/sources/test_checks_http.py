@@ -10,8 +10,8 @@ import trio
 from hypothesis import given, strategies as st
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks.http import first_target, server_name
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks.web.http import first_target, server_name
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import outcome
 from tests.sources import both_ways, endpoints

@@ -9,10 +9,10 @@ import pytest
 import trio
 import trustme
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.tls import TlsFiles
-from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 from tests.reasons import outcome
 from tests.sources import endpoints

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 import trustme
 
-from dnslb.model.auto_checks import NO_SITE, detection_checks, template_endpoint
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.model.balancers.auto_checks import NO_SITE, detection_checks, template_endpoint
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.http import TrustStore
 from tests.sources import both_ways, endpoints
 
 OK = b"HTTP/1.1 200 OK\r\n"

@@ -10,13 +10,13 @@ import pytest
 import trio
 import trustme
 
-from dnslb.model.http_options import HttpOptions, Method
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.http_options import HttpOptions, Method
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.tls import TlsFiles
-from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import outcome
 from tests.sources import both_ways, endpoints

@@ -9,11 +9,11 @@ import trio
 
 from dnslb.cli.check import endpoints as endpoint_trial
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
-from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.sources import both_ways, endpoints
 

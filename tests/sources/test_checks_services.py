@@ -18,14 +18,14 @@ import trio
 import trustme
 
 from dnslb.compat.reasons import decode_reason, encode_reason
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.monitor import END_OF_INPUT, Monitor
-from dnslb.model.service_protocols import SERVICES, Role, Service
-from dnslb.sources.prober.checks import mysql
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
+from dnslb.model.checks.service_protocols import SERVICES, Role, Service
 from dnslb.sources.prober.checks.dns import SERVER_FAILURE
-from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates, key_of
+from dnslb.sources.prober.checks.services import mysql
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
 from tests.patience import PATIENCE_S
 from tests.sources import both_ways, endpoints

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 import pytest
 import trio
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.result import CheckFailed
 from tests.reasons import outcome

@@ -5,9 +5,9 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import FakeClock
 from dnslb.sources.etcd.codec import KeyVersion
 from dnslb.sources.etcd.source import POSITION_SETTLES_S, EtcdMonitorList

@@ -11,8 +11,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import ListenError
 from dnslb.net.tls import TlsError

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import SourceError
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.receiver.codec import CONTRADICTION, UNPRINTABLE, MatchedVotes
 from tests.reasons import decoded, texts
 from tests.sources.statuses import (

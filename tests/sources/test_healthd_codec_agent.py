@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import SourceError
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.receiver.codec import (
     STATUSES_BYTES_MAX,
     FetchedMonitorList,

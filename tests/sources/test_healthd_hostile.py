@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.model.health import UP
+from dnslb.model.votes.health import UP
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.tls import client_context
 from dnslb.sources.receiver.receiver import LIMITS

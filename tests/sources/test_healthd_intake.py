@@ -12,9 +12,9 @@ from hypothesis import given, strategies as st
 from trio.testing import MockClock
 
 from dnslb.errors import SourceError
-from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import FakeClock
 from dnslb.sources.receiver.codec import WireMonitors
 from dnslb.sources.receiver.receiver import (

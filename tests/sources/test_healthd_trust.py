@@ -11,8 +11,12 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.ca import CertificateAuthority as OwnAuthority, CertificateRequest, create_ca
-from dnslb.cli.certificate_roles_lifetimes import Role
+from dnslb.cli.certificates.ca import (
+    CertificateAuthority as OwnAuthority,
+    CertificateRequest,
+    create_ca,
+)
+from dnslb.cli.framework.certificate_roles_lifetimes import Role
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.sources.receiver import refusals

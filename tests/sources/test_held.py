@@ -22,13 +22,13 @@ import pytest
 import trio
 import trustme
 
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober import graceful_close, idle_connections
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.idle_connections import (
     CLOSINGS_MAX,
     DROPPED_MAX,

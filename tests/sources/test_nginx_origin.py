@@ -12,23 +12,22 @@ import pytest
 import trio
 import trustme
 
+from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.cli.check.http_diagnosis import accepted_response
-from dnslb.model.auto_checks import (
+from dnslb.model.balancers.auto_checks import (
     PAGE,
-    describe_detection_failure,
-    detection_failure_advice,
     detection_result,
 )
-from dnslb.model.health import UP, Report
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor, Protocol
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor, Protocol
+from dnslb.model.votes.health import UP, Report
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.proxy_protocol_detection import expects_proxy_protocol
+from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext
+from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.prober import Prober
 from tests.doubles.nginx import free_ports, nginx
 from tests.patience import PATIENCE_S

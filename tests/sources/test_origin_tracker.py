@@ -6,13 +6,13 @@ from typing import get_args
 
 import pytest
 
+from dnslb.advice.response_origin import PassingCheck, unreached_applications
 from dnslb.compat.reasons import decode_reason, encode_reason
-from dnslb.model.check_failure_reason import Cause, Reason
-from dnslb.model.health import UP
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.response_origin import OriginSign
-from dnslb.model.response_origin_advice import PassingCheck, unreached_applications
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Cause, Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.response_origin import OriginSign
+from dnslb.model.votes.health import UP
 from dnslb.sources.prober.origin_tracker import BECAME_FILE_S, OriginTracker
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
 

@@ -14,12 +14,12 @@ import trio
 import trustme
 from trio.testing import MockClock
 
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.prober import Prober
 from tests.sources import endpoints
 

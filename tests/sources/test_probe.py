@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.monitor_state import (
     APART_S,
     FOLLOW_UP_S,

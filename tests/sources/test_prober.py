@@ -14,13 +14,13 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.check_runner import CheckRunner
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.monitor_state import NOT_CHECKED_LATELY, NOT_CHECKED_YET, Probe
 from dnslb.sources.prober.prober import KEEP_ALIVE_S, NEWS_RATE, Prober
 from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck, not_checked

@@ -7,12 +7,12 @@ import trio
 import trustme
 
 from dnslb.compat.reasons import decode_reason, encode_reason
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import TrustStore
-from dnslb.sources.prober.checks.protocol_mismatch import find_mismatch
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.http import TrustStore
 from tests.sources import endpoints
 
 HOST = "127.0.0.1"

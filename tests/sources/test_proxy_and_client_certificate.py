@@ -18,16 +18,17 @@ import trio
 import trustme
 
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.config.client_certificate import read_client_certificate
+from dnslb.config.tables.client_certificate import read_client_certificate
 from dnslb.errors import InvalidValue
-from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
-from dnslb.model.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.sources.prober.checks import client_identity, tls
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.model.balancers.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks import tls
 from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
+from dnslb.sources.prober.checks.web import client_identity
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors
 from tests.doubles.nginx import free_ports, nginx
 from tests.patience import PATIENCE_S

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import ConfigError
-from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from tests.doubles import replay
 from tests.doubles.replay import RecordedReport, read_recording, write_report
 from tests.reasons import decoded

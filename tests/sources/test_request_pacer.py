@@ -8,11 +8,11 @@ import pytest
 import trio
 
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import Report
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.request_pacer import GAP_S, PACED_S, RequestPacer

@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
 from dnslb.sources.prober.schedule import Schedule
 from tests.sources.test_prober import REFUSED, Scene, tcp

@@ -12,11 +12,11 @@ from collections.abc import Callable
 import pytest
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.auto_checks import PAGE
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.auto_checks import PAGE
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.monitor_state import (
     APART_S,
     EARLY_S,

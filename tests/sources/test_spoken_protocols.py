@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks import spoken_protocols
 from dnslb.sources.prober.checks.spoken_protocols import FILE_NAME, SpokenProtocols

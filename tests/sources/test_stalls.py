@@ -18,8 +18,8 @@ from trio.testing import MockClock
 
 from dnslb.compat.reasons import decode_reason
 from dnslb.decide.events_and_actions import DeadlineReached, LoopStalled, ReportArrived
-from dnslb.model.health import DOWN, LONG_STALL_S, STALL_S, Report
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, LONG_STALL_S, STALL_S, Report
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.monitor_state import Probe

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.health import DOWN, UNKNOWN, UP
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.monitor_state import RiseFallCounter
 
 

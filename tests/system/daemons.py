@@ -29,7 +29,7 @@ from tests.system.network import HERE, Place, enter
 ROOT = Path(__file__).resolve().parents[2]
 LOADED = (
     "dnslb.agent.main",
-    "dnslb.cli.ca",
+    "dnslb.cli.certificates.ca",
     "dnslb.daemon.coordinators.kubernetes",
     "dnslb.daemon.process",
     "dnslb.daemon.coordinators.raft",
@@ -38,8 +38,8 @@ LOADED = (
     "dnslb.providers.bind.provider",
     "dnslb.providers.zonefile.provider",
     "dnslbctl.__main__",
-    "dnslbctl.commands",
-    "dnslbctl.raftadmin",
+    "dnslbctl.command.commands",
+    "dnslbctl.raft.admin",
 )
 PROGRAMS = {
     "dnslb": ("dnslb.cli.main", "cli"),
@@ -233,7 +233,8 @@ def become(request: bytes, files: list[int]) -> None:
 def steady() -> None:
     """Members of a cluster keep a leader that is silent for less than four seconds: on a busy
     machine a living one is."""
-    from dnslb.election.raft import lease, status
+    from dnslb.election.raft import status
+    from dnslb.election.raft.consensus import lease
 
     lease.PROFILES["wan"] = lease.RaftTimings(
         election_s_min=4.0, election_s_max=6.0, heartbeat_s=0.25, lease_s=4.0

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 import pytest
 import trio
 
-from dnslb.config.value_parsing import Secret
-from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.logs import file_of
-from dnslb.model.health import VOTE_WORDS, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.config.syntax.value_parsing import Secret
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.observe.logs import file_of
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import VOTE_WORDS, Report
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.tls import TlsFiles

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 import dns.message
 import dns.rdatatype
 
-from dnslb.model.lease import FencingToken
+from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import marker_name
-from dnslb.providers import marker
+from dnslb.providers.common import marker
 from tests.system.named import Named
 from tests.system.stage import Endpoint
 

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from dnslb.election.raft.handshake import MAGIC
+from dnslb.election.raft.network.handshake import MAGIC
 
 CONNECTIONS = 250
 """More from each address than a port has places for one (`PortLimits`)."""

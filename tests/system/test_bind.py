@@ -15,8 +15,8 @@ import dns.message
 import dns.query
 import pytest
 
-from dnslb.model.lease import FencingToken
-from dnslb.providers import marker
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from dnslbctl.client import Client
 from tests.patience import PATIENCE_S
 from tests.system.grounds import BindGround

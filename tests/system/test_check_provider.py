@@ -16,9 +16,9 @@ from dnslb.cli.check import provider, provider_canary as canary
 from dnslb.cli.check.provider_canary import CanaryTest
 from dnslb.cli.main import run
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.model.lease import FencingToken
-from dnslb.model.records import RRset
-from dnslb.providers import marker
+from dnslb.model.dns.records import RRset
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from tests.system import stage
 from tests.system.grounds import ZONE, AutoDnsGround, BindGround, Ground
 from tests.system.named import POLICY, StartNamed

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from dnslbctl.client import Client, Failed, Refused
-from dnslbctl.issued_command import IssuedCommand
+from dnslbctl.connection.issued_command import IssuedCommand
 from tests.patience import PATIENCE_S
 from tests.system.command_history import Call, Outcome, violations
 from tests.system.raft_stage import Cluster

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.config.value_parsing import read_secret
+from dnslb.config.syntax.value_parsing import read_secret
 from dnslb.errors import SourceError
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
 from tests.doubles.pki import Authority
 from tests.system.etcd import Etcd, StartEtcd, Store
 from tests.system.etcd_stage import AGENTS, LIST, A, B, Bench, bench, listing, quick

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from dnslb.model.lease import FencingToken
-from dnslb.providers import marker
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from tests.system import daemons
 from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed

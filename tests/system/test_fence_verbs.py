@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from dnslb.cli.main import run
-from dnslb.model.lease import FencingToken
-from dnslb.providers import marker
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from tests.system.grounds import ZONE, BindGround, Ground
 from tests.system.named import POLICY, NamedZone, StartNamed
 

@@ -22,8 +22,8 @@ import yaml
 from dnslb.providers.bind.primary_server import load_key
 from dnslbctl import cli
 from dnslbctl.client import Client
+from dnslbctl.connection.session import READ_TIMEOUT_S
 from dnslbctl.pages.headline import headline
-from dnslbctl.session import READ_TIMEOUT_S
 from tests.patience import PATIENCE_S, looks
 from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed

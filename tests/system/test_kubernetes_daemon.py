@@ -10,8 +10,8 @@ import signal
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslb.model.lease import FencingToken
-from dnslb.providers import marker
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from tests.system.grounds import ZONE, BindGround
 from tests.system.kubernetes_stage import DEADLINE_S, Fleet
 from tests.system.named import StartNamed

@@ -16,7 +16,7 @@ def test_plan_reports_a_configmap_that_it_may_not_read(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    monkeypatch.setattr("dnslb.cli.plan.STATE_RETRY_S", 0.1)
+    monkeypatch.setattr("dnslb.cli.zones.plan.STATE_RETRY_S", 0.1)
     config = tmp_path / "dnslb.toml"
     config.write_text(
         f'election = "k8s"\nowner-id = "example"\nk8s-lock-namespace = "{kube.name}"\n'

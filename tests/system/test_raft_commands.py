@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Callable
 
-from dnslb.election.raft.lease import LEASE_S_MAX
+from dnslb.election.raft.consensus.lease import LEASE_S_MAX
 from tests.system.raft_stage import Cluster
 from tests.system.stage import metric
 

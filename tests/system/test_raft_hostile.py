@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.raft.handshake import MAGIC, Hello, frame, greeting_frame
+from dnslb.election.raft.network.handshake import MAGIC, Hello, frame, greeting_frame
 from dnslbctl.client import Failed
 from tests.patience import PATIENCE_S, looks
 from tests.system.raft_stage import Cluster

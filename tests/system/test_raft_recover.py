@@ -13,8 +13,8 @@ from pathlib import Path
 
 from dnslb.election import state_codec
 from dnslb.election.singleton import STATE_NAME
-from dnslb.model.lease import FencingToken
-from dnslb.providers import marker
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from tests.system import daemons
 from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from dnslb.api.codec import from_time, to_time
-from dnslb.model.lease import FencingToken
-from dnslb.providers import marker
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
 from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed
 from tests.system.raft_stage import Cluster

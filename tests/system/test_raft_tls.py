@@ -8,8 +8,8 @@ import ssl
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslb.cli.ca import CertificateAuthority, CertificateRequest
-from dnslb.election.raft.handshake import (
+from dnslb.cli.certificates.ca import CertificateAuthority, CertificateRequest
+from dnslb.election.raft.network.handshake import (
     HELLO_BYTES_MAX,
     MAGIC,
     FrameReader,

@@ -29,7 +29,7 @@ LB = f'[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n'
 def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
     use_fake_aws_credentials(monkeypatch)
     # The client's rate limit would make each command take seconds.
-    monkeypatch.setattr("dnslb.providers.call_budget.CallBudget._ready_mono", lambda *_: 0.0)
+    monkeypatch.setattr("dnslb.providers.common.call_budget.CallBudget._ready_mono", lambda *_: 0.0)
     made = MotoRoute53()
     with made.serving():
         made.add_zone(ZONE)

@@ -9,13 +9,13 @@ from dataclasses import replace
 import pytest
 import trio
 
-from dnslb.model.http_options import SourcedValue
-from dnslb.model.monitor import Monitor
-from dnslb.model.service_protocols import SMTP_GREETING_S, Role, service_named
-from dnslb.sources.prober.checks import mysql
-from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.model.checks.http_options import SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.service_protocols import SMTP_GREETING_S, Role, service_named
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
+from dnslb.sources.prober.checks.services import mysql
+from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
 from tests.patience import PATIENCE_S
 from tests.system.service_servers import Server, program, running

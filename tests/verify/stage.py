@@ -8,7 +8,7 @@ from collections import Counter
 
 import trio
 
-from dnslb.model.records import ExpectedRRset, RRset, RRsetKey, ServerLag, VerificationReport
+from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey, ServerLag, VerificationReport
 from dnslb.net.clock import FakeClock
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.dns_query import (

@@ -10,7 +10,7 @@ import dns.update
 import pytest
 import trio
 
-from dnslb.model.records import ExpectedRRset, RRset, RRsetKey, VerificationReport
+from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey, VerificationReport
 from dnslb.net.clock import Clock
 from dnslb.verify import propagation
 from dnslb.verify.dns_query import DnsQueryClient

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.records import RRsetKey
 from dnslb.net.clock import FakeClock
 from dnslb.verify.periodic import NAME_S_MIN, QUICK_ROUND_S, ROUND_S, PeriodicChecker
 from tests.verify.stage import DOWN, NEW, NS1, NS2, OLD, ZONE, Stage, key

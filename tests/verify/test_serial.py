@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.records import is_newer_serial, serial_distance
+from dnslb.model.dns.records import is_newer_serial, serial_distance
 from dnslb.verify.dns_query import DnsQueryClient
 from dnslb.verify.servers import NameServersUnknown, ServerFinder, ZoneSerialQuerier
 from tests.system.named import NamedZone, StartNamed

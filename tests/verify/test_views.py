@@ -9,8 +9,8 @@ import dns.tsig
 import pytest
 import trio
 
-from dnslb.decide.explanations import describe_lag, lag_next_step
-from dnslb.model.records import ServerLag
+from dnslb.decide.status.explanations import describe_lag, lag_next_step
+from dnslb.model.dns.records import ServerLag
 from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.verify import propagation
 from dnslb.verify.dns_query import (

@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.model.records import SerialComparison, VerificationReport
+from dnslb.model.dns.records import SerialComparison, VerificationReport
 from dnslb.verify.dns_query import QueryFailure
 from dnslb.verify.propagation import ANSWER_S, GUESS_TRIES, SERVERS_S_MAX
 from dnslb.verify.servers import ZoneServers

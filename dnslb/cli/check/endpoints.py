@@ -10,36 +10,39 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.advice.check_failures import (
+    cause_advice,
+    client_certificate_expiry,
+    describe_detection_failure,
+    detection_failure_advice,
+)
+from dnslb.advice.response_origin import (
+    PassingCheck,
+    summarize_origins,
+    unreached_applications,
+)
 from dnslb.cli.check.http_diagnosis import accepted_response, passing_check, with_cause
 from dnslb.cli.check.shallow_check_warnings import service_notices
-from dnslb.model.auto_checks import (
+from dnslb.model.balancers.auto_checks import (
     PAGE_S,
     DetectionResult,
-    describe_detection_failure,
     detect_check,
     detection_checks,
-    detection_failure_advice,
     detection_result,
     healthy_results,
     is_options_check,
     options_endpoint,
     template_endpoint,
 )
-from dnslb.model.http_failure_advice import cause_advice, client_certificate_expiry
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import DEFAULT_PATH, HTTP_PORTS, Monitor, Protocol
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PORTS, Monitor, Protocol
+from dnslb.model.checks.response_origin import OriginNote
 from dnslb.model.names import plain_name
-from dnslb.model.response_origin import OriginNote
-from dnslb.model.response_origin_advice import (
-    PassingCheck,
-    summarize_origins,
-    unreached_applications,
-)
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.regex_client import RegexSearcher
 from dnslb.sources.prober.request_pacer import WAIT_S_MAX, RequestPacer
 from dnslb.sources.prober.result import CheckResult
 

@@ -6,13 +6,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.model.auto_checks import is_page_check
-from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
-from dnslb.model.response_origin_advice import PassingCheck
-from dnslb.sources.prober.checks.http import HttpSuccess, TrustStore
-from dnslb.sources.prober.checks.protocol_mismatch import find_mismatch
+from dnslb.advice.response_origin import PassingCheck
+from dnslb.model.balancers.auto_checks import is_page_check
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
+from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.web.http import HttpSuccess, TrustStore
 from dnslb.sources.prober.result import CheckResult
 
 

@@ -11,20 +11,20 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from dnslb.cli.arguments import parse_arguments
 from dnslb.cli.check.provider_canary import CanaryTest
 from dnslb.cli.check.provider_readonly import ProviderFinding, ReadOnlyProviderCheck, ReportFinding
-from dnslb.cli.provider_access import (
+from dnslb.cli.framework.arguments import parse_arguments
+from dnslb.cli.framework.provider_access import (
     load_command_config,
     provider_configs,
     provider_configs_for,
     with_provider,
 )
-from dnslb.config.arguments import asks_for_help
 from dnslb.config.config import Config
-from dnslb.config.flag_types import SWITCH, TEXT, Flag
+from dnslb.config.syntax.arguments import asks_for_help
+from dnslb.config.syntax.flag_types import SWITCH, TEXT, Flag
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
-from dnslb.decide.explanations import plural
+from dnslb.decide.status.explanations import plural
 from dnslb.errors import DnslbError, InvalidValue, ProviderError
 from dnslb.model.names import to_name
 from dnslb.net.clock import Clock

@@ -21,9 +21,9 @@ from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.errors import DnslbError, FenceLost, ProviderConflict, ProviderError, ProviderRefusal
-from dnslb.model.lease import NOBODYS_EPOCH, FencingToken
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.election.lease import NOBODYS_EPOCH, FencingToken
 from dnslb.model.names import MARKER_LABEL, plain_name
-from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.verify.dns_query import DnsQueryClient, NameServer, Question, Records

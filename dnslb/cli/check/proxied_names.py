@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Literal
 
+from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.cname import APEX_ADVICE, MANAGED_RTYPES
-from dnslb.model.loadbalancer import Policy
-from dnslb.model.records import RRsetKey, ZoneReading
+from dnslb.model.dns.records import RRsetKey, ZoneReading
 
 
 def proxy_finding(

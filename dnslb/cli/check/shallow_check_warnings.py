@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 import trio
 
-from dnslb.model.monitor import Monitor
-from dnslb.model.service_protocols import MYSQL_ACCOUNT, POSTGRES_POOLER
-from dnslb.sources.prober.checks import mysql, postgres
-from dnslb.sources.prober.checks.service_detection import ask_server, sample_response
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.service_protocols import MYSQL_ACCOUNT, POSTGRES_POOLER
+from dnslb.sources.prober.checks.diagnosis.service_detection import ask_server, sample_response
+from dnslb.sources.prober.checks.services import mysql, postgres
 from dnslb.sources.prober.result import CheckResult
 
 GREETING_S = 0.25

@@ -17,11 +17,11 @@ from dnslb.config.config import (
     KubernetesConfig,
     RaftConfig,
 )
-from dnslb.config.errors import Problem
-from dnslb.config.flag_types import PATH, Flag
-from dnslb.config.kubernetes_source import K8S, K8S_FEATURE
+from dnslb.config.syntax.errors import Problem
+from dnslb.config.syntax.flag_types import PATH, Flag
+from dnslb.config.tables.kubernetes_source import K8S, K8S_FEATURE
 from dnslb.errors import ConfigError, DnslbError
-from dnslb.model.merge_discovered_endpoints import discovery_sources
+from dnslb.model.balancers.merge_discovered_endpoints import discovery_sources
 
 LOOPBACK = "127.0.0.1"
 
@@ -77,7 +77,7 @@ def _raft_host(config: Config) -> None:
 def _check_can_listen(host: str) -> None:
     if host == LOOPBACK:
         return
-    from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - lazy: start-up cost
+    from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - lazy: start-up cost
     from dnslb.net.listeners import open_tcp  # noqa: PLC0415 - lazy: start-up cost
 
     async def listen() -> None:
@@ -105,8 +105,8 @@ def _etcd_files(config: Config) -> None:
 
 def _raft_files(config: Config) -> None:
     if config.raft is not None and config.raft.tls is not None and not config.dry_run:
+        from dnslb.control.metrics.families import Counters  # noqa: PLC0415 - lazy: start-up cost
         from dnslb.daemon.listeners import RaftListener  # noqa: PLC0415 - lazy: start-up cost
-        from dnslb.metrics.families import Counters  # noqa: PLC0415 - lazy: start-up cost
 
         raft, socket = config.raft, config.control_socket
         RaftListener(raft, config.instance_id, socket, Counters()).load_certificates()

@@ -14,13 +14,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.cli.ca import have_same_subject
+from dnslb.cli.certificates.ca import have_same_subject
 from dnslb.cli.cluster.host_config import Settings, override_settings
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import read_installed
-from dnslb.config.flag_types import Address, host_port
+from dnslb.config.syntax.flag_types import Address, host_port
 from dnslb.errors import DnslbError
-from dnslb.net.file_io_timeouts import decode_text
+from dnslb.net.system.file_io_timeouts import decode_text
 from dnslb.net.tls import OwnCertificateRejected, TlsError, TlsFiles, read_own_certificate
 
 CA_FILES = {"member": f"{SECRETS}/ca.crt", "agent": f"{AGENT}/ca.crt"}

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from dnslb.cli.cluster.host_file import SECRETS
-from dnslb.config.errors import cannot_read
 from dnslb.config.load import load_config
+from dnslb.config.syntax.errors import cannot_read
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.file_io_timeouts import decode_text, read_file
+from dnslb.net.system.file_io_timeouts import decode_text, read_file
 
 ETC = "/etc/dnslb"
 STATE = "/var/lib/dnslb"

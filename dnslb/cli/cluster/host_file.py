@@ -12,10 +12,10 @@ from typing import Literal
 
 import msgspec
 
-from dnslb.config.errors import cannot_read
-from dnslb.config.value_parsing import is_world_readable
+from dnslb.config.syntax.errors import cannot_read
+from dnslb.config.syntax.value_parsing import is_world_readable
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.file_io_timeouts import read_file
+from dnslb.net.system.file_io_timeouts import read_file
 
 FORMAT = 1
 FILE_BYTES_MAX = 16 << 20

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.config.errors import cannot_read
+from dnslb.config.syntax.errors import cannot_read
 from dnslb.errors import LocalError
-from dnslb.net.file_io_timeouts import sync_directory
+from dnslb.net.system.file_io_timeouts import sync_directory
 
 
 def has_only_comments(path: Path) -> bool:

@@ -11,11 +11,11 @@ from typing import Self, TypeVar
 import msgspec
 
 from dnslb.cli.cluster.install_files import NewFile, replace_files
-from dnslb.config.errors import cannot_read, describe_found
-from dnslb.config.flag_types import HOST, NAME, host_port
-from dnslb.election.raft.log import MEMBERS_MAX
+from dnslb.config.syntax.errors import cannot_read, describe_found
+from dnslb.config.syntax.flag_types import HOST, NAME, host_port
+from dnslb.election.raft.consensus.log import MEMBERS_MAX
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.file_io_timeouts import read_file
+from dnslb.net.system.file_io_timeouts import read_file
 
 RAFT_PORT = 3648
 HOSTS_NAME = "cluster.json"

@@ -33,17 +33,17 @@ from dnslb.cli.cluster.install_files import (
 from dnslb.cli.cluster.manage_hosts import REPORT_PORT
 from dnslb.cli.cluster.single_instance_zone_handover import release_zones
 from dnslb.cli.cluster.systemd_and_address_checks import FileOwnership, SystemdService
-from dnslb.cli.control_client import call_control_api
-from dnslb.config.errors import ConfigProblems, describe_found
-from dnslb.config.flag_types import Address, host_port
+from dnslb.cli.framework.control_client import call_control_api
 from dnslb.config.load import default_control_socket, load_config
-from dnslb.election.raft.sibling_directories import SiblingMember, sibling_members
+from dnslb.config.syntax.errors import ConfigProblems, describe_found
+from dnslb.config.syntax.flag_types import Address, host_port
 from dnslb.election.raft.status import WAITING
+from dnslb.election.raft.storage.sibling_directories import SiblingMember, sibling_members
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.clock import wall_s
-from dnslb.net.file_io_timeouts import check_can_create, decode_text
 from dnslb.net.listeners import join_address, split_address
+from dnslb.net.system.file_io_timeouts import check_can_create, decode_text
 
 CLOCK_S_MAX = 60.0
 ANSWER_S_MAX, LOOK_S = 10.0, 0.2

@@ -5,13 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from dnslb.cli.arguments import Arguments, parse_arguments
 from dnslb.cli.cluster import manage_hosts
 from dnslb.cli.cluster.join import join
-from dnslb.cli.help_lookup import render, subcommands
-from dnslb.cli.help_pages import CLUSTER, CLUSTER_NEW
-from dnslb.cli.options import AGENTS, CLUSTER_DIRECTORY, INSTALL_DIRECTORY, LISTEN, SHARED_CONFIG
-from dnslb.config.errors import describe_found, typo_hint
+from dnslb.cli.framework.arguments import Arguments, parse_arguments
+from dnslb.cli.framework.help_lookup import render, subcommands
+from dnslb.cli.framework.help_pages import CLUSTER, CLUSTER_NEW
+from dnslb.cli.framework.options import (
+    AGENTS,
+    CLUSTER_DIRECTORY,
+    INSTALL_DIRECTORY,
+    LISTEN,
+    SHARED_CONFIG,
+)
+from dnslb.config.syntax.errors import describe_found, typo_hint
 from dnslb.errors import DnslbError
 
 

@@ -14,13 +14,12 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from dnslb.cli.ca import (
+from dnslb.cli.certificates.ca import (
     CertificateAuthority,
     CertificateRequest,
     create_ca,
     create_files_exclusively,
 )
-from dnslb.cli.certificate_roles_lifetimes import CA_DAYS
 from dnslb.cli.cluster import host_file
 from dnslb.cli.cluster.host_config import (
     ETC,
@@ -32,6 +31,7 @@ from dnslb.cli.cluster.host_config import (
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import NewFile, replace_files
 from dnslb.cli.cluster.inventory import HOSTS_NAME, ClusterInventory, parse_agents, parse_members
+from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
 

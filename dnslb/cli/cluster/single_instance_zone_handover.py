@@ -10,8 +10,8 @@ from functools import partial
 from pathlib import Path
 
 from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
-from dnslb.cli.markers import ZoneMarkers, apply_to_zones, collect_markers, remove_marker
-from dnslb.cli.provider_access import load_command_config, with_provider
+from dnslb.cli.framework.provider_access import load_command_config, with_provider
+from dnslb.cli.zones.markers import ZoneMarkers, apply_to_zones, collect_markers, remove_marker
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.election.singleton import STATE_NAME

@@ -21,8 +21,6 @@ import dns.rdatatype
 import dns.zone
 import trio
 
-from dnslb.cli.arguments import parse_arguments
-from dnslb.cli.async_runner import run_async
 from dnslb.cli.demo.environment import (
     ADDRESSES,
     AGENTS,
@@ -41,10 +39,12 @@ from dnslb.cli.demo.scenario import (
     DemoState,
     run_scenario,
 )
-from dnslb.cli.help_pages import DEMO
-from dnslb.cli.options import CLUSTER, DURATION_S, PLAIN
-from dnslb.config.arguments import asks_for_help, expand_abbreviations
-from dnslb.decide.explanations import NO_MAJORITY
+from dnslb.cli.framework.arguments import parse_arguments
+from dnslb.cli.framework.async_runner import run_async
+from dnslb.cli.framework.help_pages import DEMO
+from dnslb.cli.framework.options import CLUSTER, DURATION_S, PLAIN
+from dnslb.config.syntax.arguments import asks_for_help, expand_abbreviations
+from dnslb.decide.status.explanations import NO_MAJORITY
 from dnslb.errors import DnslbError
 from dnslb.net.clock import mono_s
 

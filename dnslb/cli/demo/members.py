@@ -22,9 +22,9 @@ from typing import Any
 
 import trio
 
-from dnslb.cli.control_client import call_control_api
 from dnslb.cli.demo.environment import AGENT_VARIABLE, AGENTS, DemoFiles
 from dnslb.cli.demo.member_process import run_daemon
+from dnslb.cli.framework.control_client import call_control_api
 from dnslb.errors import DnslbError
 from dnslb.net.listeners import LOOPBACK
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from dnslb.cli.cluster.host_config import ETC
 from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
-from dnslb.cli.init.named_conf import SESSION_KEY
+from dnslb.cli.init.name_servers.named_conf import SESSION_KEY
 from dnslb.errors import LocalError
 
 VOLATILE = "/run"

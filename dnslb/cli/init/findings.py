@@ -13,22 +13,21 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from dnslb.cli.init.application_check import ApplicationCheck
-from dnslb.cli.init.application_report import (
+from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
+from dnslb.cli.init.probes.application_check import ApplicationCheck
+from dnslb.cli.init.probes.application_report import (
     application_notes,
     application_warnings,
     describe_accepted_status,
     describe_requests,
 )
-from dnslb.cli.init.service_check_presets import UDP_ADVICE
+from dnslb.cli.init.probes.service_check_presets import UDP_ADVICE
+from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
-from dnslb.cli.init.web_probe import WebProbeResult
-from dnslb.decide.explanations import join_limited, plural
-from dnslb.model.auto_checks import (
+from dnslb.decide.status.explanations import join_limited, plural
+from dnslb.model.balancers.auto_checks import (
     AutoCheck,
     DetectionResult,
-    describe_detection_failure,
-    detection_failure_advice,
     template_endpoint,
 )
 

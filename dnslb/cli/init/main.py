@@ -17,11 +17,12 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from dnslb.cli.arguments import parse_arguments
-from dnslb.cli.async_runner import run_async
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.cli.cluster.install_files import has_only_comments
-from dnslb.cli.help_pages import INIT
+from dnslb.cli.framework.arguments import parse_arguments
+from dnslb.cli.framework.async_runner import run_async
+from dnslb.cli.framework.help_pages import INIT
+from dnslb.cli.framework.options import INIT_OWNER_ID, OUTPUT
 from dnslb.cli.init.cloudflare_route53_settings import is_for_native_provider
 from dnslb.cli.init.credentials import look_up_with_prompt, save_credentials, with_credentials_file
 from dnslb.cli.init.debian_package import (
@@ -31,7 +32,7 @@ from dnslb.cli.init.debian_package import (
     with_copied_keys,
 )
 from dnslb.cli.init.findings import describe_findings, print_findings
-from dnslb.cli.init.local_servers import discover_local_servers
+from dnslb.cli.init.name_servers.local_servers import discover_local_servers
 from dnslb.cli.init.prompts import (
     confirm_probe_findings,
     confirm_unsafe_writes,
@@ -49,14 +50,13 @@ from dnslb.cli.init.survey import (
     probe_names,
 )
 from dnslb.cli.init.zone_location import ChosenProvider, is_address
-from dnslb.cli.options import INIT_OWNER_ID, OUTPUT
-from dnslb.config.arguments import scan_arguments
 from dnslb.config.config import FLAGS_BY_NAME, Config
-from dnslb.config.errors import ConfigProblems
-from dnslb.config.flag_types import PATH, SECRET
 from dnslb.config.load import load_config
-from dnslb.config.table_keys import REQUEST_PATH
-from dnslb.decide.explanations import join_limited
+from dnslb.config.syntax.arguments import scan_arguments
+from dnslb.config.syntax.errors import ConfigProblems
+from dnslb.config.syntax.flag_types import PATH, SECRET
+from dnslb.config.tables.table_keys import REQUEST_PATH
+from dnslb.decide.status.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
 
@@ -235,7 +235,7 @@ def _run_plan(text: str, path: Path | None) -> int:
 
     ``path`` is the file that has the configuration, or None if it went to standard output.
     """
-    from dnslb.cli import plan  # noqa: PLC0415 - lazy: it needs the whole daemon
+    from dnslb.cli.zones import plan  # noqa: PLC0415 - lazy: it needs the whole daemon
 
     _print_to_stderr("Running dnslb plan with this configuration:")
     with (

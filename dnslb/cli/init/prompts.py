@@ -13,9 +13,9 @@ from dnslb.cli.init.findings import describe_findings
 from dnslb.cli.init.render import ACCEPTS
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation
-from dnslb.decide.explanations import join_limited
+from dnslb.decide.status.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
-from dnslb.model.endpoint_input_parsing import read_address
+from dnslb.model.balancers.endpoint_input_parsing import read_address
 from dnslb.providers.octodns.write_behaviour import DANGER
 
 

@@ -11,11 +11,11 @@ from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.config.config import Config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
-from dnslb.decide.explanations import missing_zone_next_step
+from dnslb.decide.status.explanations import missing_zone_next_step
 from dnslb.errors import DnslbError
 from dnslb.model.cname import CNAME
+from dnslb.model.dns.records import RRsetKey, ZoneReading
 from dnslb.model.names import ancestors
-from dnslb.model.records import RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
 
 PLACEHOLDER_FLAGS = ("-election=singleton", "-owner-id=init")

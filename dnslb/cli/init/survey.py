@@ -13,17 +13,17 @@ from dnslb.cli.init.cloudflare_route53_settings import (
     connect_native_provider,
     find_native_place,
 )
-from dnslb.cli.init.cname_probe import TargetCheck, probe_target
 from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
-from dnslb.cli.init.local_servers import LocalNameServers
+from dnslb.cli.init.name_servers.local_servers import LocalNameServers
+from dnslb.cli.init.probes.cname_probe import TargetCheck, probe_target
+from dnslb.cli.init.probes.service_check_presets import DNS_PORT, ServiceCheck, check_for_port
+from dnslb.cli.init.probes.service_probe import choose_check, responds_to_dns
+from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.provider_read import read_names
-from dnslb.cli.init.service_check_presets import DNS_PORT, ServiceCheck, check_for_port
-from dnslb.cli.init.service_probe import choose_check, responds_to_dns
-from dnslb.cli.init.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_place
 from dnslb.errors import DnslbError
+from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import CNAME
-from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import is_within
 
 FIND_S_MAX = 60.0

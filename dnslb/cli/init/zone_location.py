@@ -14,16 +14,16 @@ from typing import NamedTuple
 
 from dnslb.cli.init.dns_queries import find_zone_on_server
 from dnslb.cli.init.hosted_services import HostedDnsService, detect_hosted_service
-from dnslb.cli.init.local_servers import LocalNameServers
-from dnslb.cli.init.local_zone_model import LocalZone
-from dnslb.cli.init.powerdns_conf import DEFAULT_API, PowerDnsSettings
+from dnslb.cli.init.name_servers.local_servers import LocalNameServers
+from dnslb.cli.init.name_servers.local_zone_model import LocalZone
+from dnslb.cli.init.name_servers.powerdns_conf import DEFAULT_API, PowerDnsSettings
 from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS, check_write_permission
 from dnslb.config.config import FLAGS_BY_KEY, Config
-from dnslb.config.errors import ConfigProblems
 from dnslb.config.load import load_config
-from dnslb.decide.explanations import join_limited
+from dnslb.config.syntax.errors import ConfigProblems
+from dnslb.decide.status.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
-from dnslb.model.endpoint_input_parsing import read_address
+from dnslb.model.balancers.endpoint_input_parsing import read_address
 from dnslb.model.names import is_within
 from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.resolver import SystemResolver

@@ -12,10 +12,10 @@ from typing import NamedTuple
 from dnslb.api import messages
 from dnslb.api.codec import from_time
 from dnslb.control.history.merge import CLOCK_SKEW_S_MAX, is_applied_by_peer
-from dnslb.model.availability import AvailabilityStats, StateTransition, Timelines
-from dnslb.model.health import VerdictState
-from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.names import plain_name
+from dnslb.model.votes.availability import AvailabilityStats, StateTransition, Timelines
+from dnslb.model.votes.health import VerdictState
 
 
 def compute_availability(

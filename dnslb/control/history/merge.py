@@ -10,7 +10,7 @@ from typing import NamedTuple
 from dnslb.api import messages
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event
-from dnslb.model.status import LogEntry
+from dnslb.model.views.status import LogEntry
 
 CLOCK_SKEW_S_MAX = 1.0
 _DUPLICATED_KINDS = frozenset({"agent", "elsewhere", "election", "verdict"})

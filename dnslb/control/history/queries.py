@@ -29,8 +29,8 @@ from dnslb.control.history.merge import (
 )
 from dnslb.control.why import why_message
 from dnslb.errors import HistoryUnavailable
-from dnslb.model.cluster import MemberAnswers
-from dnslb.model.status import ChangeView, LogEntry
+from dnslb.model.election.cluster import MemberAnswers
+from dnslb.model.views.status import ChangeView, LogEntry
 from dnslb.ports import Archive
 
 EVENTS_MAX = 100_000

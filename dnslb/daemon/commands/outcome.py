@@ -12,15 +12,15 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.decide.alerts.wording import SINGLE_NAME_KINDS
 from dnslb.decide.events_and_actions import RespondToCommand
-from dnslb.decide.explanations import join_limited
-from dnslb.decide.write_dispatch import WRITTEN_SOON
+from dnslb.decide.status.alerts.wording import SINGLE_NAME_KINDS
+from dnslb.decide.status.explanations import join_limited
+from dnslb.decide.writes.write_dispatch import WRITTEN_SOON
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.site_names import site_in
 from dnslb.model.names import longest_zone, to_qualified_name
 from dnslb.model.operator_commands import ANY_SCOPE, Command
-from dnslb.model.site_names import site_in
-from dnslb.model.status import (
+from dnslb.model.views.status import (
     ChangeView,
     EndpointView,
     LoadBalancerView,

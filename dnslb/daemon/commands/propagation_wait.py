@@ -10,17 +10,17 @@ import math
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
-from dnslb.config.value_parsing import format_duration
+from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_stopped
-from dnslb.decide import explanations
-from dnslb.decide.balancer import find_override
-from dnslb.decide.change_status_tracker import DONE_MAX
 from dnslb.decide.events_and_actions import RespondToCommand
-from dnslb.model.loadbalancer import rtype_of
+from dnslb.decide.selection.balancer import find_override
+from dnslb.decide.status import explanations
+from dnslb.decide.writes.change_status_tracker import DONE_MAX
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.dns.proxied_names import PROXY_SETTLE_S
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, Cordon, Override
-from dnslb.model.proxied_names import PROXY_SETTLE_S
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import ChangeView, LoadBalancerView, Status
+from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
 
 _LONGER_DRAIN_ADVICE = "drain it again with a longer --for"
 

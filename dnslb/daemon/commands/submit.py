@@ -23,14 +23,14 @@ from dnslb.daemon.commands.outcome import (
     published_of,
 )
 from dnslb.daemon.coordinators.base import Coordinator
-from dnslb.daemon.event_log import EventLog
+from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
 from dnslb.errors import CommandInDoubt, CommandRefused, InstanceStopping, WaitInterrupted
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.command_stamp import Stamp, earliest
 from dnslb.model.current_time import Now
-from dnslb.model.endpoint_input_parsing import normalize_selector
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.status import LogEntry, Status
+from dnslb.model.views.status import LogEntry, Status
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Operations, Watched

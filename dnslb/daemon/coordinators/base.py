@@ -14,12 +14,12 @@ from dnslb.config.config import Config
 from dnslb.control.handlers import ControlHandlers
 from dnslb.election.interfaces import DaemonServices, Successors
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import Backup, MemberAnswers
 from dnslb.model.command_stamp import Stamp
-from dnslb.model.health import Report
+from dnslb.model.dns.records import Plan
+from dnslb.model.election.cluster import Backup, MemberAnswers
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.records import Plan
-from dnslb.model.status import StatusAlert
+from dnslb.model.views.status import StatusAlert
+from dnslb.model.votes.health import Report
 from dnslb.ports import Alerts, Cluster, Elector, Fence, Operations, Source, StateStore
 
 

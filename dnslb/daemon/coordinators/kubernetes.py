@@ -13,7 +13,8 @@ from dnslb import __version__
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.control.handlers import ControlHandlers
-from dnslb.daemon.alerts import CONFIG_REFUSED
+from dnslb.control.metrics.families import Counters
+from dnslb.daemon.alerting.registry import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.kubernetes.client import KubernetesClient
@@ -30,10 +31,9 @@ from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.election.kubernetes.successor_probes import LeaseSuccessors
 from dnslb.errors import CommandRefused
-from dnslb.metrics.families import Counters
-from dnslb.model.lease import Lease
+from dnslb.model.election.lease import Lease
+from dnslb.model.election.successor_probe_messages import PROVIDER_UNREACHABLE
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.successor_probe_messages import PROVIDER_UNREACHABLE
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import connector
 

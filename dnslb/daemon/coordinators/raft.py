@@ -14,22 +14,22 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.config.digests import digest_parts
 from dnslb.control.handlers import ControlHandlers
-from dnslb.daemon.alerts import CONFIG_REFUSED
+from dnslb.control.metrics.families import Counters
+from dnslb.daemon.alerting.registry import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.listeners import RaftListener
 from dnslb.daemon.publish.cloned_cluster_fence import EpochCheckingFence
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member_assembly import MemberOptions, RaftElection
+from dnslb.election.raft.network.transport import dial_tcp
 from dnslb.election.raft.status import ADDRESS, LEADERLESS, REMOVED, MemberInfo
-from dnslb.election.raft.transport import dial_tcp
 from dnslb.election.state_directory_monitor import STATE_DIRECTORY
-from dnslb.metrics.families import Counters
-from dnslb.model.cluster import Backup, MemberAnswers
 from dnslb.model.command_stamp import Stamp
-from dnslb.model.health import Report
+from dnslb.model.dns.records import Plan
+from dnslb.model.election.cluster import Backup, MemberAnswers
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.records import Plan
-from dnslb.model.status import StatusAlert
+from dnslb.model.views.status import StatusAlert
+from dnslb.model.votes.health import Report
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Fence, Operations
 

@@ -17,7 +17,7 @@ from dnslb.election.state_directory_monitor import (
     StateDirectoryMonitor,
 )
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView, Role
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView, Role
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.election.interfaces import EventRecorder
-from dnslb.model.decision_settings import Settings
-from dnslb.model.status import ChangeView
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import ChangeView
 from dnslb.ports import Alerts
 
 

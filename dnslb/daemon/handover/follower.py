@@ -12,14 +12,14 @@ import trio
 
 from dnslb.daemon.handover.context import HandoverContext, unreachable
 from dnslb.daemon.handover.provider_probe import ProviderProbes
-from dnslb.model.status import AlertFacts
-from dnslb.model.successor_probe_messages import (
+from dnslb.model.election.successor_probe_messages import (
     PROVIDER_UNREACHABLE,
     REPLY_S_MAX,
     ProbeReply,
     ProbeRequest,
     ProbeTarget,
 )
+from dnslb.model.views.status import AlertFacts
 from dnslb.net.clock import mono_s
 
 TICK_S = 1.0

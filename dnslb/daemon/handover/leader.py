@@ -32,8 +32,13 @@ from dnslb.decide.events_and_actions import (
 from dnslb.election.interfaces import Successors
 from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.errors import CommandRefused
-from dnslb.model.records import Failure, WriteReceipt, ZoneReading
-from dnslb.model.successor_probe_messages import ROUND_S, ProbeReply, ProbeRequest, ProbeTarget
+from dnslb.model.dns.records import Failure, WriteReceipt, ZoneReading
+from dnslb.model.election.successor_probe_messages import (
+    ROUND_S,
+    ProbeReply,
+    ProbeRequest,
+    ProbeTarget,
+)
 from dnslb.net.clock import mono_s
 
 POLL_S = 2.0

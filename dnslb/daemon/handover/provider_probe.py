@@ -12,8 +12,8 @@ from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.daemon.publish.zone_worker import READ_S_MAX
 from dnslb.election.provider_outage_handover import SUCCESSES_MAX
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
-from dnslb.model.rate_limit import Cost, RoutineBudget
-from dnslb.model.successor_probe_messages import ProbeTarget
+from dnslb.model.dns.rate_limit import Cost, RoutineBudget
+from dnslb.model.election.successor_probe_messages import ProbeTarget
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from dnslb.model.records import Failure
+from dnslb.model.dns.records import Failure
 
 APART_S = 8.0
 """Calls must fail at least this far apart, so that one incident in many zones counts once."""

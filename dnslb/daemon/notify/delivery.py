@@ -20,17 +20,17 @@ import trio
 from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_titles import alert_label
 from dnslb.api.codec import encode, to_time
-from dnslb.config.http_options import read_headers
-from dnslb.config.notify import NotifyConfig, is_url, with_login
+from dnslb.config.tables.http_options import read_headers
+from dnslb.config.tables.notify import NotifyConfig, is_url, with_login
 from dnslb.control.alert_facts import alert_message, linked_alert_message
-from dnslb.daemon.alert_labels import label_of
-from dnslb.daemon.logs import mask_secret
+from dnslb.daemon.alerting.labels import label_of
 from dnslb.daemon.notify.incidents import Notification
-from dnslb.decide.explanations import format_time, plural
+from dnslb.daemon.observe.logs import mask_secret
+from dnslb.decide.status.explanations import format_time, plural
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import VARIABLES, proxy_for
-from dnslb.net.subprocesses import run_command, without_secrets
+from dnslb.net.system.subprocesses import run_command, without_secrets
 from dnslb.net.tls import TlsFiles, client_context
 
 COMMAND_S_MAX = 30.0

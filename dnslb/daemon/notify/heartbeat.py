@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.config.notify import NotifyConfig
-from dnslb.config.value_parsing import Secret
-from dnslb.daemon.logs import file_of
-from dnslb.model.status import Status
+from dnslb.config.syntax.value_parsing import Secret
+from dnslb.config.tables.notify import NotifyConfig
+from dnslb.daemon.observe.logs import file_of
+from dnslb.model.views.status import Status
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Watched

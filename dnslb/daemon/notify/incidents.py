@@ -13,12 +13,12 @@ from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id
-from dnslb.daemon.alert_labels import label_of, with_shown_subject
-from dnslb.decide.alerts.root_causes import root_causes_by_subject
-from dnslb.decide.explanations import plural
+from dnslb.daemon.alerting.labels import label_of, with_shown_subject
+from dnslb.decide.status.alerts.root_causes import root_causes_by_subject
+from dnslb.decide.status.explanations import plural
 from dnslb.model.current_time import Now
-from dnslb.model.notified_incidents import Incident
-from dnslb.model.status import (
+from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.views.status import (
     FAILOVER_BLOCKED,
     MORE,
     NO_FACTS,

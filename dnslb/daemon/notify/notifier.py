@@ -17,15 +17,15 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
-from dnslb.config.notify import NotifyConfig
+from dnslb.config.tables.notify import NotifyConfig
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.incidents import IncidentLog, Notification, problems_in
 from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
-from dnslb.model.notified_incidents import Incident
-from dnslb.model.status import Status
-from dnslb.model.stored_state import RecordIncidents, StateChange, StoredState
+from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.state.stored_state import RecordIncidents, StateChange, StoredState
+from dnslb.model.views.status import Status
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Watched

@@ -23,7 +23,7 @@ import trio
 
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.errors import FenceLost, ProviderError, ProviderRefusal, ProviderTemporary, StoreError
-from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
+from dnslb.model.election.lease import NOBODYS_EPOCH, FencingToken, Takeover
 from dnslb.ports import Fence, Provider
 
 

@@ -16,10 +16,8 @@ import trio
 
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.model.lease import FencingToken, Takeover
-from dnslb.model.names import plain_name, provider_in, qualify_if_known, qualify_name
-from dnslb.model.readiness import Caveat
-from dnslb.model.records import (
+from dnslb.model.dns.readiness import Caveat
+from dnslb.model.dns.records import (
     Capabilities,
     Change,
     ExpectedRRset,
@@ -31,6 +29,8 @@ from dnslb.model.records import (
     WriteReceipt,
     ZoneReading,
 )
+from dnslb.model.election.lease import FencingToken, Takeover
+from dnslb.model.names import plain_name, provider_in, qualify_if_known, qualify_name
 from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, PublishedRecords, Verifier
 
 Rename = Callable[[str], str]

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import trio
 
 from dnslb.config.config import Config
-from dnslb.model.readiness import Caveat
-from dnslb.model.records import Plan, Rollback
+from dnslb.model.dns.readiness import Caveat
+from dnslb.model.dns.records import Plan, Rollback
 from dnslb.ports import Alerts, ConditionProbe, Fence, Provider, ZoneChangeListener
 
 if TYPE_CHECKING:

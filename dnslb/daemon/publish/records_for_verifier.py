@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from dnslb.decide.events_and_actions import Event, ZonesPossiblyChanged
-from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import plain_name, qualify_if_known
-from dnslb.model.records import RRsetKey
-from dnslb.model.status import Status
+from dnslb.model.views.status import Status
 from dnslb.ports import Watched
 
 

@@ -37,10 +37,7 @@ from dnslb.errors import (
     ProviderTemporary,
     ServerUnresponsive,
 )
-from dnslb.model.lease import FencingToken, Lease, Takeover
-from dnslb.model.names import plain_name, qualify_if_known
-from dnslb.model.operator_commands import Pause, covering_scopes
-from dnslb.model.records import (
+from dnslb.model.dns.records import (
     AdvisedFailure,
     Failure,
     FailureKind,
@@ -51,7 +48,10 @@ from dnslb.model.records import (
     WriteReceipt,
     ZoneReading,
 )
-from dnslb.model.status import DNS_SERVER, AlertFacts, Status
+from dnslb.model.election.lease import FencingToken, Lease, Takeover
+from dnslb.model.names import plain_name, qualify_if_known
+from dnslb.model.operator_commands import Pause, covering_scopes
+from dnslb.model.views.status import DNS_SERVER, AlertFacts, Status
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Watched
 

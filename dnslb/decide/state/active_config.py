@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from operator import is_
 
-from dnslb.decide.record_diff import RRsetDifference
+from dnslb.decide.changes.record_diff import RRsetDifference
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.cname import CNAME
-from dnslb.model.decision_settings import Settings
 from dnslb.model.fingerprint import digest_of
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.stored_state import ConfigDigests
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import ConfigDigests
 
 _DIGEST_BYTES = 5
 _FALLBACK_PRIORITY = -1

@@ -8,20 +8,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from dnslb.decide.balancer import Balancer
+from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
 from dnslb.decide.events_and_actions import Commit
-from dnslb.decide.explanations import STORE_NEXT_STEP
+from dnslb.decide.health.votes import VoteDetails
+from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.votes import VoteDetails
-from dnslb.model.auto_checks import (
+from dnslb.decide.status.explanations import STORE_NEXT_STEP
+from dnslb.model.balancers.auto_checks import (
     AutoCheck,
     AutoChecks,
     DetectionResult,
     StoredAutoCheck,
     describe_check,
-    describe_detection_failure,
     detect_check,
-    detection_failure_advice,
     detection_result,
     healthy_results,
     is_options_check,
@@ -29,12 +28,12 @@ from dnslb.model.auto_checks import (
     majority_result,
     works_for_majority,
 )
-from dnslb.model.check_failure_reason import Reason
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.monitor import HTTP_PROTOCOLS
-from dnslb.model.stored_state import RecordAutoChecks
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import RecordAutoChecks
 
 RELEARN_S = 30.0
 """How long all servers must be down and respond differently before their check is replaced."""

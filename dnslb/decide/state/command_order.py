@@ -25,7 +25,7 @@ from dnslb.decide.state.operator_commands import (
 from dnslb.errors import CommandRefused
 from dnslb.model.command_stamp import Stamp, lease_id
 from dnslb.model.current_time import Now
-from dnslb.model.lease import FencingToken
+from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import plain_name, to_qualified_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,

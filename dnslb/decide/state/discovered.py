@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.state.store_client import StoreClient
+from dnslb.model.balancers.merge_discovered_endpoints import (
+    DiscoveredTargets,
+    Target,
+    discovery_sources,
+)
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target, discovery_sources
-from dnslb.model.stored_state import RecordDiscovered
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import RecordDiscovered
 
 _COMMIT_RETRY_S = 5.0
 

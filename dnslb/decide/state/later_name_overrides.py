@@ -16,10 +16,10 @@ from dataclasses import replace
 
 from dnslb.compat.address_override_encoding import decode_subject
 from dnslb.decide.state.new_provider_overrides import Overrides, providers_by_name
-from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Override
+from dnslb.model.state.decision_settings import Settings
 
 
 def override_key(lb: LoadBalancer, endpoint: Endpoint) -> tuple[str, str]:

@@ -17,11 +17,11 @@ from dataclasses import replace
 
 from dnslb.compat.address_override_encoding import decode_subject, encode_subject
 from dnslb.errors import InvalidValue
-from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.site_names import to_subject
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Override
-from dnslb.model.site_names import to_subject
+from dnslb.model.state.decision_settings import Settings
 
 Overrides = Mapping[tuple[str, str], Override]
 

@@ -11,17 +11,17 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from dnslb.compat.address_override_encoding import encode_subject
-from dnslb.decide import explanations
-from dnslb.decide.balancer import Balancer, find_override, find_pause
-from dnslb.decide.held_changes import HeldChange
+from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.selection.balancer import Balancer, find_override, find_pause
 from dnslb.decide.state.later_name_overrides import override_key
 from dnslb.decide.state.new_provider_overrides import providers_by_name
+from dnslb.decide.status import explanations
 from dnslb.errors import CommandRefused, InvalidValue
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.site_names import site_in, to_subject
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.drain_safety import classify_remainder
-from dnslb.model.endpoint_input_parsing import normalize_selector
-from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import name_spellings, plain_name, to_qualified_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
@@ -42,15 +42,15 @@ from dnslb.model.operator_commands import (
     SetOverrides,
     SetPause,
 )
-from dnslb.model.records import RRsetKey
-from dnslb.model.site_names import site_in, to_subject
-from dnslb.model.stored_state import (
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import (
     ActivateConfig,
     ConfigDigests,
     OwnedRRset,
     RecordAutoChecks,
     StateChange,
 )
+from dnslb.model.views.drain_safety import classify_remainder
 
 _REASON_LENGTH_MAX = 200
 _OVERRIDES_MAX = 20_000

@@ -6,18 +6,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Set as AbstractSet
 
+from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.events_and_actions import MarkerRead, ReadMarker
-from dnslb.decide.record_diff import matches_our_write
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.lease import NOBODYS_EPOCH
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.lease import NOBODYS_EPOCH
 from dnslb.model.names import is_within
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import OwnedRRset
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import OwnedRRset
 
 
 class RelocatedOwnership:

@@ -12,10 +12,10 @@ from dataclasses import replace
 from msgspec import UNSET
 
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.cname import MANAGED_RTYPES
-from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.records import Change, OldTtl, RecordAttributes, RRset, RRsetKey
-from dnslb.model.stored_state import OwnedRRset
+from dnslb.model.dns.records import Change, OldTtl, RecordAttributes, RRset, RRsetKey
+from dnslb.model.state.stored_state import OwnedRRset
 
 WITHDRAWN_MAX = 100
 """The maximum number of withdrawn records per RRset whose attributes are remembered."""

@@ -11,19 +11,20 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
-from dnslb.decide.balancer import Balancer
 from dnslb.decide.events_and_actions import Action, Commit
+from dnslb.decide.guard.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
+from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.state.later_name_overrides import overrides_for_later_names
 from dnslb.decide.state.new_provider_overrides import inherited_overrides
 from dnslb.decide.state.operator_commands import AcceptedCommand
 from dnslb.decide.state.override_expiry import OverrideExpiry
 from dnslb.decide.state.record_attributes import RecordMemory
-from dnslb.decide.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
 from dnslb.decide.zones.failure_backoff import RetryBackoff
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL, ZoneHolder
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.dns.records import RecordAttributes, RRset, RRsetKey
 from dnslb.model.names import of_closest_zone, plain_name
 from dnslb.model.operator_commands import (
     Approve,
@@ -36,9 +37,8 @@ from dnslb.model.operator_commands import (
     RequestDeletion,
     SetOverrides,
 )
-from dnslb.model.provider_suffix_rules import PLACE_OF_ALL, ZoneHolder
-from dnslb.model.records import RecordAttributes, RRset, RRsetKey
-from dnslb.model.stored_state import (
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import (
     ActivateConfig,
     Checkpoint,
     ConfigDigests,

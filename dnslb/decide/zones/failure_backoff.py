@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from dnslb.model.current_time import Now
-from dnslb.model.records import AdvisedFailure, Failure
+from dnslb.model.dns.records import AdvisedFailure, Failure
 
 _BACKOFF_S = 0.5
 BACKOFF_S_MAX = 45.0

@@ -14,9 +14,9 @@ from collections.abc import Collection, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
-from dnslb.model.decision_settings import Settings
-from dnslb.model.rate_limit import CallLimits, Cost, RoutineBudget
-from dnslb.model.records import Change
+from dnslb.model.dns.rate_limit import CallLimits, Cost, RoutineBudget
+from dnslb.model.dns.records import Change
+from dnslb.model.state.decision_settings import Settings
 
 WAITS_FOR_BUDGET = (
     "the record was changed outside dnslb; restoring it is delayed, because dnslb uses at "

@@ -12,7 +12,7 @@ from dataclasses import replace
 from math import ceil
 
 from dnslb.api.legacy_text import change_reason, split_change_reason
-from dnslb.model.records import Change, RRset
+from dnslb.model.dns.records import Change, RRset
 
 IsEnough = Callable[[Sequence[Change]], bool]
 """Returns whether a name has enough addresses in DNS after these changes to it."""

@@ -8,12 +8,12 @@ from dataclasses import replace
 from sys import maxsize
 from typing import NamedTuple
 
-from dnslb.decide.explanations import plural
+from dnslb.decide.status.explanations import plural
 from dnslb.decide.zones.failure_backoff import REFUSED_S_MAX, FailureStreak, add_failure, backoff_s
 from dnslb.decide.zones.partial_changes import IsEnough, reduce_changes
 from dnslb.model.current_time import Now
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import Change, Failure, RRsetKey
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import Change, Failure, RRsetKey
 
 WITHDRAWAL_PROMPT_RETRIES = 2
 """How often a refused withdrawal is retried within seconds, before the usual back-off applies."""

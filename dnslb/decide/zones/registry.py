@@ -21,15 +21,15 @@ from dnslb.decide.zones.work_queues import NEVER, DueTimes, WorkQueue
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import NO_PROVIDER, Settings
-from dnslb.model.lease import FencingToken
-from dnslb.model.names import plain_name
-from dnslb.model.operator_commands import covering_scopes
-from dnslb.model.records import (
+from dnslb.model.dns.records import (
     Failure,
     RRsetKey,
 )
-from dnslb.model.writable_rrsets import failover_rrsets
+from dnslb.model.dns.writable_rrsets import failover_rrsets
+from dnslb.model.election.lease import FencingToken
+from dnslb.model.names import plain_name
+from dnslb.model.operator_commands import covering_scopes
+from dnslb.model.state.decision_settings import NO_PROVIDER, Settings
 
 _UNSERVED_RETRY_S = 30.0
 """How often to repeat the lookup for a name whose zone does not exist."""

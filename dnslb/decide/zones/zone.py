@@ -10,12 +10,9 @@ from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backo
 from dnslb.decide.zones.quarantine import RefusalQuarantine
 from dnslb.model.cname import CNAME
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import Settings
-from dnslb.model.lease import FencingToken
-from dnslb.model.names import is_within, plain_name
-from dnslb.model.proxied_names import proxy_blockers
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import (
+from dnslb.model.dns.proxied_names import proxy_blockers
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import (
     PAUSE_S_MAX,
     Change,
     Failure,
@@ -26,8 +23,11 @@ from dnslb.model.records import (
     WriteReceipt,
     ZoneReading,
 )
-from dnslb.model.status import ZoneView
-from dnslb.model.wildcards import Wildcard
+from dnslb.model.dns.wildcards import Wildcard
+from dnslb.model.election.lease import FencingToken
+from dnslb.model.names import is_within, plain_name
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import ZoneView
 
 _UNCONFIRMED_WRITES_MAX = 4
 """How many earlier writes with an unknown outcome are remembered per RRset.

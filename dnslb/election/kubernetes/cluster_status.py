@@ -14,8 +14,8 @@ import trio
 from dnslb.election.kubernetes.elector import LeaseIdentity
 from dnslb.election.kubernetes.lease import LeaseElection
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView, Role
-from dnslb.model.lease import Lease
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView, Role
+from dnslb.model.election.lease import Lease
 from dnslb.net.clock import Clock
 
 _HANDOVER_COMMANDS = ("leadership_transfer", "leadership_transfer_to_server", "shutdown")

@@ -26,7 +26,7 @@ from dnslb.election.state_codec import (
     to_bytes,
 )
 from dnslb.errors import StoreError
-from dnslb.model.stored_state import Flaps
+from dnslb.model.state.stored_state import Flaps
 
 STATE, ADDITIONS, CLAIM = "state.json", "additions.json", "claim"
 PACKED = "state.json.xz"

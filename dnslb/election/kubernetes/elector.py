@@ -40,7 +40,7 @@ from dnslb.errors import (
     StoreError,
 )
 from dnslb.model.current_time import Now
-from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts, PublishLease

@@ -56,9 +56,9 @@ from dnslb.errors import (
     StoreImmutable,
     StoreUncertain,
 )
-from dnslb.model.lease import Lease, next_epoch
-from dnslb.model.status import Severity
-from dnslb.model.stored_state import StateChange, StoredState
+from dnslb.model.election.lease import Lease, next_epoch
+from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.views.status import Severity
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, PublishState

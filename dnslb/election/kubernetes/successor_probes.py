@@ -29,7 +29,12 @@ from dnslb.election.kubernetes.api_codec import (
 from dnslb.election.kubernetes.cluster_status import instance_id_of
 from dnslb.election.kubernetes.elector import KubernetesElector, LeaseIdentity
 from dnslb.errors import KubernetesConflict, KubernetesError
-from dnslb.model.successor_probe_messages import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
+from dnslb.model.election.successor_probe_messages import (
+    REPLY_S_MAX,
+    ROUND_S,
+    ProbeReply,
+    ProbeRequest,
+)
 
 # this logger name appears in JSON logs
 log = logging.getLogger("dnslb.election.kubernetes.successors")

@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER
-from dnslb.model.status import NO_FACTS, AlertFacts, Severity
+from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 
 LISTED_MAX = 4
 RAFT = "dnslbctl raft"

@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable, Sequence
 import trio
 
 from dnslb.election.interfaces import DnsWriters, EventRecorder
-from dnslb.election.raft.core import RaftMember
+from dnslb.election.raft.consensus.core import RaftMember
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.resignation_backoff import ResignationBackoff
 from dnslb.errors import CommandRefused, NoLeader
-from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.net.clock import Clock
 from dnslb.ports import PublishLease
 

@@ -15,30 +15,21 @@ from pathlib import Path
 import trio
 
 from dnslb.election.interfaces import DaemonServices
-from dnslb.election.raft import peer_messages as peers
-from dnslb.election.raft.admin import (
+from dnslb.election.raft.consensus.core import RaftMember, RaftSettings, bootstrap_cluster
+from dnslb.election.raft.consensus.lease import PROFILES
+from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftLog
+from dnslb.election.raft.elector import RaftElector
+from dnslb.election.raft.membership.admin import (
     READ_ONLY,
     AsyncOperations,
     MembershipChanges,
     RaftCommands,
 )
-from dnslb.election.raft.backup import take_backup
-from dnslb.election.raft.bootstrap import ClusterBootstrap
-from dnslb.election.raft.command_routing import STAMP, CommandRouter
-from dnslb.election.raft.core import RaftMember, RaftSettings, bootstrap_cluster
-from dnslb.election.raft.elector import RaftElector
-from dnslb.election.raft.forwarding import LeaderForwarding
-from dnslb.election.raft.handshake import ConnectionFailure
-from dnslb.election.raft.lease import PROFILES
-from dnslb.election.raft.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftLog
-from dnslb.election.raft.lost_database_rewrite import (
-    RESTART_ADVICE,
-    MemberFiles,
-    hand_over_on_directory_conflict,
-)
-from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peer_clocks import CLOCK
-from dnslb.election.raft.peer_messages import (
+from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
+from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.network import peer_messages as peers
+from dnslb.election.raft.network.handshake import ConnectionFailure
+from dnslb.election.raft.network.peer_messages import (
     ClusterProgressMessage,
     LeaderAlerts,
     LeaderAlertsWithFacts,
@@ -52,30 +43,45 @@ from dnslb.election.raft.peer_messages import (
     RelayedReport,
     SoftwareInfoMessage,
 )
-from dnslb.election.raft.peer_queries import LOCAL_QUERY_PATHS, PROBE, OwnAlerts, Parts
-from dnslb.election.raft.removals import RemovalNotices
-from dnslb.election.raft.report_relay import ReportRelay
-from dnslb.election.raft.sibling_directories import last_stopped_sibling
-from dnslb.election.raft.sqlite_store import SqliteStore
-from dnslb.election.raft.state_machine import (
+from dnslb.election.raft.network.transport import Dial, VerifyPeer
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peers.command_routing import STAMP, CommandRouter
+from dnslb.election.raft.peers.forwarding import LeaderForwarding
+from dnslb.election.raft.peers.peer_clocks import CLOCK
+from dnslb.election.raft.peers.peer_queries import LOCAL_QUERY_PATHS, PROBE, OwnAlerts, Parts
+from dnslb.election.raft.peers.report_relay import ReportRelay
+from dnslb.election.raft.peers.successor_probes import RaftSuccessors
+from dnslb.election.raft.peers.successor_ranking import rank_successors
+from dnslb.election.raft.status import ClusterStatus, MemberInfo, StoppedSibling
+from dnslb.election.raft.storage.backup import take_backup
+from dnslb.election.raft.storage.lost_database_rewrite import (
+    RESTART_ADVICE,
+    MemberFiles,
+    hand_over_on_directory_conflict,
+)
+from dnslb.election.raft.storage.sibling_directories import last_stopped_sibling
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
+from dnslb.election.raft.storage.state_machine import (
     CNAME_SINCE,
     COMMAND_VERSION,
     RaftStateStore,
     RecordMarkers,
     ReplicatedStateMachine,
 )
-from dnslb.election.raft.status import ClusterStatus, MemberInfo, StoppedSibling
-from dnslb.election.raft.successor_probes import RaftSuccessors
-from dnslb.election.raft.successor_ranking import rank_successors
-from dnslb.election.raft.transport import Dial, VerifyPeer
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import DirectoryGuardedElector, StateDirectoryMonitor
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader, StoreError
-from dnslb.model.cluster import Backup, ClusterCommand, ClusterReply, ClusterView, MemberAnswers
-from dnslb.model.health import Report
-from dnslb.model.lease import EPOCH_MAX, next_epoch
+from dnslb.model.election.cluster import (
+    Backup,
+    ClusterCommand,
+    ClusterReply,
+    ClusterView,
+    MemberAnswers,
+)
+from dnslb.model.election.lease import EPOCH_MAX, next_epoch
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.status import StatusAlert
+from dnslb.model.views.status import StatusAlert
+from dnslb.model.votes.health import Report
 from dnslb.net.clock import Clock
 
 LET_LEAD_S = 1.0

@@ -14,12 +14,24 @@ from itertools import accumulate
 
 import trio
 
-from dnslb.election.raft.core import (
+from dnslb.election.raft.consensus.core import (
     Effects,
     ProposalResult,
     RaftMember,
 )
-from dnslb.election.raft.handshake import (
+from dnslb.election.raft.consensus.log import (
+    AcceptedRun,
+    RaftConfiguration,
+    opaque_command,
+    regular_command,
+)
+from dnslb.election.raft.consensus.messages import (
+    Message,
+    PeerPayload,
+    RunIdChallengeMessage,
+    RunIdRenewedMessage,
+)
+from dnslb.election.raft.network.handshake import (
     RENEWAL_S,
     RUNS_SINCE,
     ConnectionFailure,
@@ -27,19 +39,7 @@ from dnslb.election.raft.handshake import (
     LocalIdentity,
     RunIdMessage,
 )
-from dnslb.election.raft.log import (
-    AcceptedRun,
-    RaftConfiguration,
-    opaque_command,
-    regular_command,
-)
-from dnslb.election.raft.messages import (
-    Message,
-    PeerPayload,
-    RunIdChallengeMessage,
-    RunIdRenewedMessage,
-)
-from dnslb.election.raft.transport import (
+from dnslb.election.raft.network.transport import (
     FAREWELL_S,
     Dial,
     Transport,

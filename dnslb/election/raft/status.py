@@ -13,19 +13,18 @@ from itertools import combinations
 
 import trio
 
+from dnslb.advice.long_ttl import LONG_TTL
 from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.election.interfaces import EventRecorder
-from dnslb.election.raft import alert_text, shared_alerts
-from dnslb.election.raft.admin import MembershipChanges
+from dnslb.election.raft import alert_text
 from dnslb.election.raft.alert_text import AlertText
-from dnslb.election.raft.bootstrap import ClusterBootstrap
-from dnslb.election.raft.forwarding import LeaderForwarding
-from dnslb.election.raft.handshake import ConnectionFailure, summarize_failures
-from dnslb.election.raft.lease import WAN
-from dnslb.election.raft.log import RaftServer, majority
-from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peer_clocks import PeerClocks
-from dnslb.election.raft.peer_messages import (
+from dnslb.election.raft.consensus.lease import WAN
+from dnslb.election.raft.consensus.log import RaftServer, majority
+from dnslb.election.raft.membership.admin import MembershipChanges
+from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
+from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.network.handshake import ConnectionFailure, summarize_failures
+from dnslb.election.raft.network.peer_messages import (
     ALERT_FACTS,
     ALERTS_MAX,
     REACHABLE_PEERS_SINCE,
@@ -37,12 +36,14 @@ from dnslb.election.raft.peer_messages import (
     ReachablePeersMessage,
     SoftwareInfoMessage,
 )
-from dnslb.election.raft.peer_queries import ASK_EVERY_S, PeerPoller
-from dnslb.election.raft.removals import RemovalNotices
-from dnslb.election.raft.sibling_directories import SiblingMember
-from dnslb.model.cluster import ClusterView, MemberView, Role, Suffrage
-from dnslb.model.long_ttl import LONG_TTL
-from dnslb.model.status import DRIFT_RESTORED, NO_FACTS, AlertFacts, StatusAlert
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peers import shared_alerts
+from dnslb.election.raft.peers.forwarding import LeaderForwarding
+from dnslb.election.raft.peers.peer_clocks import PeerClocks
+from dnslb.election.raft.peers.peer_queries import ASK_EVERY_S, PeerPoller
+from dnslb.election.raft.storage.sibling_directories import SiblingMember
+from dnslb.model.election.cluster import ClusterView, MemberView, Role, Suffrage
+from dnslb.model.views.status import DRIFT_RESTORED, NO_FACTS, AlertFacts, StatusAlert
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 

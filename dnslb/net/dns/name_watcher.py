@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from dnslb.errors import SourceError
-from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.net.clock import Clock
 from dnslb.net.dns.cooperative_parsing import wait_turn
 

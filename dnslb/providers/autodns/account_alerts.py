@@ -13,9 +13,9 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.errors import ProviderError, ProviderTemporary
-from dnslb.model.status import AlertFacts, Severity
+from dnslb.model.views.status import AlertFacts, Severity
 from dnslb.net.clock import Clock
-from dnslb.net.file_io_timeouts import format_path_with_mtime
+from dnslb.net.system.file_io_timeouts import format_path_with_mtime
 from dnslb.ports import Alerts
 from dnslb.providers.autodns.http import CONTEXT_HEADER, SESSION_HEADER, AutoDnsHttp, AutoDnsRequest
 from dnslb.providers.autodns.rate_limit import RequestPriority

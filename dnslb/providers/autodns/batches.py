@@ -24,8 +24,8 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.model.dns.records import WriteReceipt
 from dnslb.model.names import to_name
-from dnslb.model.records import WriteReceipt
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts, PreparedWrite
@@ -41,7 +41,7 @@ from dnslb.providers.autodns.responses import (
 from dnslb.providers.autodns.zone import metadata_of, patch_body
 from dnslb.providers.autodns.zone_api import AutoDnsService, AutoDnsSession
 from dnslb.providers.autodns.zone_cache import ZoneCache
-from dnslb.providers.generic_provider import (
+from dnslb.providers.common.generic_provider import (
     PendingEdits,
     PlanWrite,
     PreparedDirectWrite,
@@ -49,7 +49,7 @@ from dnslb.providers.generic_provider import (
     ZoneSession,
     ZoneWrite,
 )
-from dnslb.providers.service_zone import ZoneSnapshot
+from dnslb.providers.common.service_zone import ZoneSnapshot
 
 PATH = "/bulk/zone"
 

@@ -9,7 +9,7 @@ from typing import Self
 
 import trio
 
-from dnslb.model.rate_limit import CallLimits, RateLimit
+from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.net.clock import mono_s
 
 CALLS_PER_S = 2.5

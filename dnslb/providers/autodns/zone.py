@@ -14,13 +14,13 @@ from datetime import datetime
 from email.utils import parsedate_to_datetime
 
 from dnslb.errors import InvalidValue, ProviderRefusal, ProviderTemporary
+from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import CNAME, MANAGED_RTYPES
-from dnslb.model.loadbalancer import address_of
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.wildcards import find_wildcards
 from dnslb.model.names import is_within, marker_name, to_name
-from dnslb.model.readiness import Blocker
-from dnslb.model.wildcards import find_wildcards
 from dnslb.providers.autodns.responses import AutoDnsResponse
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 Raw = Mapping[str, object]
 PAGE = 1000

@@ -23,8 +23,8 @@ from dnslb.providers.autodns.zone import (
     search_body,
     to_contents,
 )
-from dnslb.providers.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
-from dnslb.providers.service_zone import RRsetEdit, ZoneContents
+from dnslb.providers.common.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
+from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 
 log = logging.getLogger("dnslb.providers.autodns.service")  # JSON logs show this name
 
@@ -32,7 +32,7 @@ PAGES_MAX = 100
 
 
 class AutoDnsService:
-    """Implements `dnslb.providers.generic_provider.DnsService` for AutoDNS.
+    """Implements `dnslb.providers.common.generic_provider.DnsService` for AutoDNS.
 
     ``name_server`` selects the zone if the same name exists on several name server sets.
     """
@@ -132,7 +132,7 @@ def _inconsistent_list_error() -> ProviderTemporary:
 
 
 class AutoDnsSession:
-    """Implements `dnslb.providers.generic_provider.ServiceSession` on a single connection to
+    """Implements `dnslb.providers.common.generic_provider.ServiceSession` on a single connection to
     AutoDNS.
 
     ``purpose`` is sent as the client transaction id, which AutoDNS logs. ``urgency`` is the rate

@@ -9,22 +9,22 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from dnslb.errors import ProviderError
-from dnslb.model.lease import FencingToken
-from dnslb.model.rate_limit import Cost, RoutineBudget
-from dnslb.model.records import WriteReceipt
+from dnslb.model.dns.rate_limit import Cost, RoutineBudget
+from dnslb.model.dns.records import WriteReceipt
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import mono_s
 from dnslb.ports import ZoneChangeListener
 from dnslb.providers.autodns.rate_limit import HALF_LIMITS, RequestPriority
 from dnslb.providers.autodns.zone import metadata_of
 from dnslb.providers.autodns.zone_api import AutoDnsService
-from dnslb.providers.generic_provider import (
+from dnslb.providers.common.generic_provider import (
     PendingEdits,
     PlanWrite,
     ServiceSession,
     ZoneSession,
     ZoneWrite,
 )
-from dnslb.providers.service_zone import ZoneSnapshot
+from dnslb.providers.common.service_zone import ZoneSnapshot
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.autodns.readings")

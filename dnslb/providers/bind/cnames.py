@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from dnslb.model.readiness import Blocker
+from dnslb.model.dns.readiness import Blocker
 from dnslb.providers.bind.reader import NAMES_AT_ONCE, ObservedRecords, PrimaryZoneReader
 from dnslb.providers.bind.update_messages import Prerequisite
-from dnslb.providers.cname import cname_conflict
+from dnslb.providers.common.cname import cname_conflict
 
 _COMMON_TYPES = ("A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
 """The record types to look for at a name that already has a CNAME.

@@ -15,8 +15,8 @@ from typing import NamedTuple
 import trio
 
 from dnslb.errors import ProviderError
+from dnslb.model.dns.readiness import Blocker, Caveat
 from dnslb.model.names import marker_name
-from dnslb.model.readiness import Blocker, Caveat
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import RRSIG, TXT, query
 from dnslb.ports import ZoneChangeListener

@@ -18,10 +18,9 @@ from dnslb.errors import (
     ProviderError,
     ProviderRefusal,
 )
-from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.model.names import marker_name
 from dnslb.net.dns.wire import DnsResponse, query
-from dnslb.providers import marker
 from dnslb.providers.bind.connections import PIPELINE_MAX, ConnectionCheckout, DnsServerClient
 from dnslb.providers.bind.primary_server import UNMET, update_error
 from dnslb.providers.bind.reader import (
@@ -38,6 +37,7 @@ from dnslb.providers.bind.update_messages import (
     Prerequisite,
     text_rdata,
 )
+from dnslb.providers.common import marker
 
 MARKER_TTL_S = 60
 NAMES_ALONG_MAX = (PIPELINE_MAX - 2) // len(ADDRESS_TYPES)

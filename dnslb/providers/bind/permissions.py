@@ -13,9 +13,9 @@ from collections.abc import Sequence
 import dns.rcode
 
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.model.dns.readiness import Blocker, blocker_of
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import marker_name
-from dnslb.model.readiness import Blocker, blocker_of
-from dnslb.model.records import RRsetKey
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import (
     UNMET,

@@ -26,7 +26,7 @@ from dnslb.errors import (
 )
 from dnslb.model.names import marker_name
 from dnslb.net.dns.wire import FUDGE_S, Signer, TsigRejected, make_signer
-from dnslb.net.file_io_timeouts import decode_text, format_path_with_mtime, read_file
+from dnslb.net.system.file_io_timeouts import decode_text, format_path_with_mtime, read_file
 
 ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
 FILE_BYTES_MAX = 65_536

@@ -25,9 +25,8 @@ from dnslb.errors import (
     ProviderRefusal,
 )
 from dnslb.model.cname import CNAME
-from dnslb.model.lease import FencingToken
-from dnslb.model.readiness import Blocker, Caveat
-from dnslb.model.records import (
+from dnslb.model.dns.readiness import Blocker, Caveat
+from dnslb.model.dns.records import (
     Capabilities,
     Change,
     Plan,
@@ -36,10 +35,10 @@ from dnslb.model.records import (
     WriteReceipt,
     ZoneReading,
 )
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import DnsRequest, Signer, query
 from dnslb.ports import Fence, ZoneChangeListener
-from dnslb.providers import marker
 from dnslb.providers.bind.cnames import find_cname_conflicts
 from dnslb.providers.bind.connections import (
     UPDATE_S_MAX,
@@ -75,8 +74,9 @@ from dnslb.providers.bind.update_messages import (
     value_rdata,
 )
 from dnslb.providers.bind.wildcards import WildcardFinder
-from dnslb.providers.cname import cname_names, stored_target, with_cname_blockers
-from dnslb.providers.readiness_trial import block_names
+from dnslb.providers.common import marker
+from dnslb.providers.common.cname import cname_names, stored_target, with_cname_blockers
+from dnslb.providers.common.readiness_trial import block_names
 
 BATCH_MAX = 200
 REFUSED_S_MAX = 10.0

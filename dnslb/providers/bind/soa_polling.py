@@ -14,7 +14,7 @@ import dns.rcode
 import trio
 
 from dnslb.errors import ProviderError
-from dnslb.model.records import serial_distance
+from dnslb.model.dns.records import serial_distance
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import ChangeThrottle, Clock
 from dnslb.net.dns.wire import (

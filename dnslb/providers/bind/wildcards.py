@@ -15,7 +15,7 @@ from functools import partial
 import dns.rcode
 import dns.rdatatype
 
-from dnslb.model.wildcards import SIGNING_TYPES, Wildcard, wildcards_above
+from dnslb.model.dns.wildcards import SIGNING_TYPES, Wildcard, wildcards_above
 from dnslb.net.dns.wire import RTYPES, encode_name, query
 from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import query_error

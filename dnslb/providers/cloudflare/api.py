@@ -13,7 +13,7 @@ from msgspec.structs import force_setattr
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.names import is_within
 from dnslb.net.http.client import ClientResponse
-from dnslb.providers.http_api import DENIED, Diagnosis, JsonApi, is_denied
+from dnslb.providers.common.http_api import DENIED, Diagnosis, JsonApi, is_denied
 
 RECORDS_PER_PAGE, ZONES_PER_PAGE = 5000, 50
 _CONFLICT_CODES = frozenset({81044, 81053, 81054, 81057, 81058})

@@ -17,7 +17,7 @@ import msgspec
 
 from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.providers.cloudflare.api import Record
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
 
 AUTO_TTL, AUTO_TTL_S = 1, 300
 """The API's value for the TTL "Auto", and the TTL that the name servers return for it."""

@@ -12,19 +12,26 @@ import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.cname import MANAGED_RTYPES
-from dnslb.model.lease import FencingToken
+from dnslb.model.dns.rate_limit import RateLimit
+from dnslb.model.dns.readiness import Blocker, WriteBlocked
+from dnslb.model.dns.records import Plan, RRsetKey, ZoneReading
+from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import is_within, marker_name
-from dnslb.model.rate_limit import RateLimit
-from dnslb.model.readiness import Blocker, WriteBlocked
-from dnslb.model.records import Plan, RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
-from dnslb.net.file_io_timeouts import SecretFile
+from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.ports import PreparedWrite
-from dnslb.providers import http_api
-from dnslb.providers.call_budget import CallBudget
 from dnslb.providers.cloudflare import batch as batches
 from dnslb.providers.cloudflare.api import TAGS_REFUSED, CloudflareApi, Record, Zone, diagnose
-from dnslb.providers.generic_provider import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX, AsyncCache
+from dnslb.providers.common import http_api
+from dnslb.providers.common.call_budget import CallBudget
+from dnslb.providers.common.generic_provider import (
+    ZONE_HIT_AGE_S_MAX,
+    ZONE_MISS_AGE_S_MAX,
+    AsyncCache,
+)
+from dnslb.providers.common.http_dump import Dump
+from dnslb.providers.common.readiness_trial import block_names
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.hosted.zone_choice import (
@@ -34,9 +41,6 @@ from dnslb.providers.hosted.zone_choice import (
     refreshing_zone,
     unless_denied,
 )
-from dnslb.providers.http_dump import Dump
-from dnslb.providers.readiness_trial import block_names
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
 
 log = logging.getLogger(__name__)
 

@@ -8,13 +8,13 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, bounded_message
-from dnslb.net.subprocesses import (
+from dnslb.net.system.subprocesses import (
     STDERR_BYTES_MAX,
     CapturedOutput,
     capture_command,
     without_secrets,
 )
-from dnslb.providers.redaction import Scrubber
+from dnslb.providers.common.redaction import Scrubber
 
 CALL_S_MAX = 10.0
 OUTPUT_BYTES_MAX = 4 << 20

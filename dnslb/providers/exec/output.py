@@ -10,11 +10,11 @@ import re
 from collections.abc import Callable
 
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import ADDRESS_RTYPES
-from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import is_within
 from dnslb.model.sanitize_text import bounded_message
-from dnslb.providers.service_zone import ServiceRecord
+from dnslb.providers.common.service_zone import ServiceRecord
 
 _LINE = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(?:IN\s+)?+([A-Z][A-Z0-9-]*)\s+(.+)")
 

@@ -19,14 +19,14 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.model.dns.records import Capabilities
+from dnslb.model.dns.wildcards import find_wildcards, wildcards_above
 from dnslb.model.names import marker_name
-from dnslb.model.records import Capabilities
-from dnslb.model.wildcards import find_wildcards, wildcards_above
 from dnslb.net.clock import Clock
+from dnslb.providers.common.generic_provider import AsyncCache, ServiceProvider
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 from dnslb.providers.exec.command import CALL_S_MAX, DnsCommand
 from dnslb.providers.exec.output import parse_records
-from dnslb.providers.generic_provider import AsyncCache, ServiceProvider
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 BATCH_MAX = 10
 """The maximum number of changes per write. Each is one call, and all share the write timeout."""
@@ -54,7 +54,7 @@ class ExecProvider(ServiceProvider):
 
 
 class ExecService:
-    """Implements `dnslb.providers.generic_provider.DnsService` with a command."""
+    """Implements `dnslb.providers.common.generic_provider.DnsService` with a command."""
 
     name = "exec-command"
     compares = False
@@ -77,7 +77,7 @@ class ExecService:
 
 @dataclass(frozen=True, slots=True)
 class ExecSession:
-    """Implements `dnslb.providers.generic_provider.ServiceSession`; it has no state of its own."""
+    """Implements `generic_provider.ServiceSession`; it has no state of its own."""
 
     command: DnsCommand
     zones: Collection[str]

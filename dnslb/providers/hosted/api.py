@@ -6,9 +6,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from dnslb.model.readiness import Blocker
-from dnslb.providers.generic_provider import AsyncCache
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
+from dnslb.model.dns.readiness import Blocker
+from dnslb.providers.common.generic_provider import AsyncCache
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 
 @dataclass(frozen=True, slots=True)

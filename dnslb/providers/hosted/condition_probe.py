@@ -8,12 +8,12 @@ change only the TTL of the canary's A record.
 from __future__ import annotations
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
-from dnslb.model.readiness import ConditionResult
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.readiness import ConditionResult
+from dnslb.model.dns.records import RRsetKey
+from dnslb.providers.common.http_api import is_denied
+from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.hosted.api import Batch, HostedApi
 from dnslb.providers.hosted.generic_provider_adapter import text_records
-from dnslb.providers.http_api import is_denied
-from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
 TEXTS = ("dnslb canary: former leader", "dnslb canary: new leader")
 TTL_S = 300

@@ -1,5 +1,5 @@
-"""Adapts a `HostedApi` to `dnslb.providers.generic_provider`: what a write reads, and how it is
-batched.
+"""Adapts a `HostedApi` to `dnslb.providers.common.generic_provider`: what a write reads, and how it
+is batched.
 
 A write takes three API calls. The first reads the ownership marker, and also the edited names
 unless the service compares them itself. The second sends a batch that must fail if the marker has
@@ -23,10 +23,10 @@ import trio
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.names import marker_name
 from dnslb.net.watchable import Watchable
+from dnslb.providers.common.http_api import http_status_of, is_denied
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 from dnslb.providers.hosted.api import Batch, HostedApi
 from dnslb.providers.hosted.reader import HostedReader
-from dnslb.providers.http_api import http_status_of, is_denied
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 log = logging.getLogger("dnslb.providers.hosted.session")  # JSON logs show this name
 
@@ -109,7 +109,7 @@ def _identities(records: Sequence[ServiceRecord]) -> list[tuple[ServiceRecord, o
 
 
 class HostedService:
-    """Implements `dnslb.providers.generic_provider.DnsService` with a `HostedApi`."""
+    """Implements `dnslb.providers.common.generic_provider.DnsService` with a `HostedApi`."""
 
     compares = False
     """False for every hosted service: none is known to compare the ownership marker."""
@@ -131,7 +131,7 @@ class HostedService:
 
 
 class HostedSession:
-    """Implements `dnslb.providers.generic_provider.ServiceSession` with a `HostedApi`.
+    """Implements `dnslb.providers.common.generic_provider.ServiceSession` with a `HostedApi`.
 
     ``edited`` are the names that the session is going to change; other names may be served from a
     cache. If ``edited`` is None, each read fetches every requested name.

@@ -14,19 +14,24 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.model.dns.rate_limit import CallLimits, RateLimit
+from dnslb.model.dns.records import Capabilities, WriteReceipt
 from dnslb.model.names import marker_name
-from dnslb.model.rate_limit import CallLimits, RateLimit
-from dnslb.model.records import Capabilities, WriteReceipt
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, PreparedWrite
-from dnslb.providers import http_api
-from dnslb.providers.call_budget import urgent_calls
-from dnslb.providers.generic_provider import MarkerWrite, PendingEdits, ServiceProvider, ZoneWrite
+from dnslb.providers.common import http_api
+from dnslb.providers.common.call_budget import urgent_calls
+from dnslb.providers.common.generic_provider import (
+    MarkerWrite,
+    PendingEdits,
+    ServiceProvider,
+    ZoneWrite,
+)
+from dnslb.providers.common.suspend_guard import check_not_suspended
 from dnslb.providers.hosted.api import HostedApi
 from dnslb.providers.hosted.condition_probe import BatchConditionProbe
 from dnslb.providers.hosted.generic_provider_adapter import HostedService, HostedSession
 from dnslb.providers.hosted.zone_choice import ZoneChooser
-from dnslb.providers.suspend_guard import check_not_suspended
 
 log = logging.getLogger(__name__)
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.wildcards import find_wildcards, wildcards_above
 from dnslb.model.names import ancestors, marker_name
-from dnslb.model.readiness import Blocker
-from dnslb.model.wildcards import find_wildcards, wildcards_above
+from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
 from dnslb.providers.hosted.api import HostedApi, Listing
-from dnslb.providers.service_zone import ServiceRecord, ZoneContents
 
 
 @dataclass(slots=True)

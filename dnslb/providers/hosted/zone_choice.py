@@ -14,10 +14,10 @@ from typing import Generic, NamedTuple, TypeVar
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.names import marker_name
-from dnslb.providers import marker
-from dnslb.providers.generic_provider import AsyncCache
-from dnslb.providers.http_api import http_status_of, is_denied
-from dnslb.providers.service_zone import ServiceRecord
+from dnslb.providers.common import marker
+from dnslb.providers.common.generic_provider import AsyncCache
+from dnslb.providers.common.http_api import http_status_of, is_denied
+from dnslb.providers.common.service_zone import ServiceRecord
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

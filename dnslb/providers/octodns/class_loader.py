@@ -17,9 +17,9 @@ from contextlib import contextmanager
 from typing import Any
 
 from dnslb.errors import DnslbError, ProviderConflict, ProviderRefusal
+from dnslb.providers.common.redaction import Scrubber
 from dnslb.providers.octodns.http_trace import HttpTrace
 from dnslb.providers.octodns.worker_protocol import Kind, TaskFailure
-from dnslb.providers.redaction import Scrubber
 
 DETAIL_MAX = 65_536
 """The maximum length of a third-party error text. It is shortened further after redaction."""

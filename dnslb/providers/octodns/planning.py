@@ -12,11 +12,11 @@ from typing import Any
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.model.cname import CNAME
-from dnslb.model.readiness import Blocker, WriteBlocked, blocker_of
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.readiness import Blocker, WriteBlocked, blocker_of
+from dnslb.model.dns.records import RRsetKey
+from dnslb.providers.common.service_zone import RRsetEdit
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.zone_conversion import absolute_name, relative_name, values_of
-from dnslb.providers.service_zone import RRsetEdit
 
 THRESHOLDS = ("update_pcent_threshold", "delete_pcent_threshold")
 """The octoDNS settings that limit the share of a zone's RRsets one plan may update or delete.

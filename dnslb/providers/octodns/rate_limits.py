@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.model.rate_limit import CallLimits, RateLimit
+from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 
 _MINUTE_S, _HOUR_S, _DAY_S = 60.0, 3600.0, 86_400.0
 _READS_PER_WRITE = 4

@@ -15,10 +15,10 @@ from typing import Any, Literal, TypeVar
 
 import msgspec
 
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import RRsetKey
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import RRsetKey
+from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.octodns.write_behaviour import WriteBehaviour
-from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
 LINE_BYTES_MAX = 16 * 1024 * 1024
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from dnslb.model.loadbalancer import address_of
-from dnslb.model.readiness import Blocker
-from dnslb.model.wildcards import find_wildcards
-from dnslb.providers.cname import stored_target
-from dnslb.providers.service_zone import ServiceRecord, ZoneContents
+from dnslb.model.balancers.loadbalancer import address_of
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.wildcards import find_wildcards
+from dnslb.providers.common.cname import stored_target
+from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
 
 
 def to_contents(populated: Any, zone: str, names: Collection[str]) -> ZoneContents:

@@ -10,8 +10,8 @@ from urllib.parse import urlencode
 import msgspec
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.providers import http_api
-from dnslb.providers.generic_provider import AsyncCache
+from dnslb.providers.common import http_api
+from dnslb.providers.common.generic_provider import AsyncCache
 
 T = TypeVar("T")
 

@@ -9,15 +9,16 @@ from math import inf
 import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal
-from dnslb.model.loadbalancer import address_of
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import Capabilities, RRsetKey
+from dnslb.model.balancers.loadbalancer import address_of
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import Capabilities, RRsetKey
 from dnslb.net.clock import Clock
-from dnslb.net.file_io_timeouts import SecretFile
+from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.net.tls import TlsFiles
-from dnslb.providers import http_api
-from dnslb.providers.generic_provider import ServiceProvider
-from dnslb.providers.http_dump import Dump
+from dnslb.providers.common import http_api
+from dnslb.providers.common.generic_provider import ServiceProvider
+from dnslb.providers.common.http_dump import Dump
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 from dnslb.providers.powerdns.api import (
     ADVICE,
     CONNECT_ADVICE,
@@ -31,7 +32,6 @@ from dnslb.providers.powerdns.api import (
 )
 from dnslb.providers.powerdns.reader import PowerDnsZoneReader
 from dnslb.providers.powerdns.readiness import check_zone, find_in_variants
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.powerdns")
@@ -46,7 +46,7 @@ PowerDNS resolves the zone's name servers before it responds, and continues even
 
 
 class PowerDnsService:
-    """Implements `dnslb.providers.generic_provider.DnsService` for PowerDNS.
+    """Implements `dnslb.providers.common.generic_provider.DnsService` for PowerDNS.
 
     Requests share no state, so this class is also its own `ServiceSession`. ``url`` is the address
     of PowerDNS's web server. ``key`` returns the API key, and ``key_file`` is its source, if that

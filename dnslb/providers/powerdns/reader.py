@@ -19,10 +19,10 @@ import trio
 
 from dnslb.errors import ProviderError, ProviderTemporary
 from dnslb.model.cname import CNAME
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.wildcards import Wildcard, find_wildcards, wildcards_above
 from dnslb.model.names import marker_name
-from dnslb.model.readiness import Blocker
-from dnslb.model.wildcards import Wildcard, find_wildcards, wildcards_above
-from dnslb.providers import http_api
+from dnslb.providers.common import http_api
 from dnslb.providers.powerdns.api import (
     ApiRecordContent,
     ApiRRset,

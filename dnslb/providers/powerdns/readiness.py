@@ -6,10 +6,10 @@ from collections.abc import Collection, Mapping
 from functools import partial
 
 from dnslb.errors import ProviderRefusal
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import is_within
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import RRsetKey
-from dnslb.providers import http_api
+from dnslb.providers.common import http_api
 from dnslb.providers.powerdns.api import ApiRRset, ApiZone, PowerDnsApi, normalize_name
 from dnslb.providers.powerdns.reader import (
     NAMES_MAX,

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import trio
 
 from dnslb.errors import ConfigError, ProviderError, ProviderRefusal, ProviderTemporary
-from dnslb.providers.http_api import Authorization
+from dnslb.providers.common.http_api import Authorization
 from dnslb.providers.route53.signing_region import signing_region
 
 log = logging.getLogger(__name__)

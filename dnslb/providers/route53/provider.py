@@ -15,14 +15,17 @@ from functools import partial
 import trio
 
 from dnslb.errors import ProviderError
+from dnslb.model.dns.rate_limit import RateLimit
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import RRsetKey, ZoneReading
 from dnslb.model.names import marker_name
-from dnslb.model.rate_limit import RateLimit
-from dnslb.model.readiness import Blocker
-from dnslb.model.records import RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
 from dnslb.net.http.client import ClientResponse
-from dnslb.providers import http_api
-from dnslb.providers.call_budget import CallBudget
+from dnslb.providers.common import http_api
+from dnslb.providers.common.call_budget import CallBudget
+from dnslb.providers.common.http_dump import Dump
+from dnslb.providers.common.readiness_trial import block_names
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.hosted.zone_choice import (
@@ -30,13 +33,10 @@ from dnslb.providers.hosted.zone_choice import (
     Candidate,
     refreshing_zone,
 )
-from dnslb.providers.http_dump import Dump
-from dnslb.providers.readiness_trial import block_names
 from dnslb.providers.route53 import codec
 from dnslb.providers.route53.codec import RecordSet
 from dnslb.providers.route53.credentials import AwsCredentials
 from dnslb.providers.route53.zones import HostedZones, iam_advice, to_listing
-from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
 
 log = logging.getLogger(__name__)
 

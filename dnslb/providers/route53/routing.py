@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from dnslb.model.readiness import Blocker
+from dnslb.model.dns.readiness import Blocker
 
 _FEATURES = {
     "TrafficPolicyInstanceId": "a traffic policy",

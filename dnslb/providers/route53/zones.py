@@ -10,10 +10,11 @@ from typing import TypeVar
 from urllib.parse import quote, urlencode
 
 from dnslb.errors import ProviderRefusal
+from dnslb.model.dns.readiness import Blocker
 from dnslb.model.names import ancestors, is_within, marker_name
-from dnslb.model.readiness import Blocker
-from dnslb.providers import http_api
-from dnslb.providers.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
+from dnslb.providers.common import http_api
+from dnslb.providers.common.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
+from dnslb.providers.common.service_zone import ServiceRecord
 from dnslb.providers.hosted.api import Listing
 from dnslb.providers.hosted.zone_choice import (
     DENIED_AGE_S_MAX,
@@ -24,7 +25,6 @@ from dnslb.providers.hosted.zone_choice import (
 from dnslb.providers.route53 import codec
 from dnslb.providers.route53.codec import HostedZone, RecordSet
 from dnslb.providers.route53.routing import routing_blocker
-from dnslb.providers.service_zone import ServiceRecord
 
 log = logging.getLogger("dnslb.providers.route53.provider")  # JSON logs show this name
 T = TypeVar("T")

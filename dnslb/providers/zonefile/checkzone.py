@@ -22,8 +22,8 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.errors import ProviderError, ProviderRefusal
-from dnslb.model.readiness import Caveat
-from dnslb.model.status import Severity
+from dnslb.model.dns.readiness import Caveat
+from dnslb.model.views.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 from dnslb.providers.zonefile import disk

@@ -30,10 +30,10 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.readiness import Blocker, WriteBlocked
-from dnslb.model.records import is_newer_serial
+from dnslb.model.dns.readiness import Blocker, WriteBlocked
+from dnslb.model.dns.records import is_newer_serial
 from dnslb.net.clock import Clock
-from dnslb.net.file_io_timeouts import sync_directory
+from dnslb.net.system.file_io_timeouts import sync_directory
 from dnslb.ports import ZoneChangeListener
 
 BYTES_MAX = 64 * 1024 * 1024

@@ -15,11 +15,11 @@ from itertools import accumulate
 from typing import NoReturn
 
 from dnslb.errors import PlanRefused, ProviderConflict, ProviderError, ProviderRefusal
+from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.cname import CNAME, MANAGED_RTYPES
-from dnslb.model.loadbalancer import LoadBalancer, rtype_of
-from dnslb.model.readiness import Blocker, WriteBlocked
-from dnslb.model.records import Change, Plan, RRset, RRsetKey, is_newer_serial
-from dnslb.providers.cname import cname_conflict, conflict_error, stored_target
+from dnslb.model.dns.readiness import Blocker, WriteBlocked
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, is_newer_serial
+from dnslb.providers.common.cname import cname_conflict, conflict_error, stored_target
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.parser import (
     DEFAULT_TTL,

@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Literal, NamedTuple, NoReturn
 
 from dnslb.errors import InvalidValue, ProviderRefusal
-from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.monitor import to_address
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.checks.monitor import to_address
 
 INCLUDES_DEEP_MAX = 8
 TTL_MAX = 2**31 - 1

@@ -25,13 +25,20 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.model.cname import CNAME
-from dnslb.model.lease import FencingToken
-from dnslb.model.readiness import Blocker, Caveat, blocker_of
-from dnslb.model.records import Capabilities, Plan, Rollback, RRsetKey, WriteReceipt, ZoneReading
+from dnslb.model.dns.readiness import Blocker, Caveat, blocker_of
+from dnslb.model.dns.records import (
+    Capabilities,
+    Plan,
+    Rollback,
+    RRsetKey,
+    WriteReceipt,
+    ZoneReading,
+)
+from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, ZoneChangeListener
-from dnslb.providers.cname import cname_names, with_cname_blockers
-from dnslb.providers.readiness_trial import block_names
+from dnslb.providers.common.cname import cname_names, with_cname_blockers
+from dnslb.providers.common.readiness_trial import block_names
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.checkzone import BrokenFileMonitor, FileVersion, NewZoneFileCheck
 from dnslb.providers.zonefile.disk import (

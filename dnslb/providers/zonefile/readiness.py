@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from dnslb.errors import ProviderRefusal
 from dnslb.model.cname import CNAME
-from dnslb.model.readiness import Blocker, blocker_of
-from dnslb.model.records import Change, RRsetKey
-from dnslb.providers.readiness_trial import block_names, refused_changes, trial_withdrawal
+from dnslb.model.dns.readiness import Blocker, blocker_of
+from dnslb.model.dns.records import Change, RRsetKey
+from dnslb.providers.common.readiness_trial import block_names, refused_changes, trial_withdrawal
 from dnslb.providers.zonefile.edit import ZoneTextEditor
 
 ADDRESSES_TRIED_MAX = 8

@@ -15,7 +15,7 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.errors import ConfigError
 from dnslb.net.backoff import Backoff
-from dnslb.net.subprocesses import run_command
+from dnslb.net.system.subprocesses import run_command
 from dnslb.ports import Alerts
 from dnslb.providers.zonefile.serial_store import ZoneVersionStore
 

@@ -23,8 +23,8 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.readiness import RELOAD_UNTESTED, Blocker, Caveat, WriteBlocked
-from dnslb.model.records import LOAD_S_MIN, ServedText, is_newer_serial
+from dnslb.model.dns.readiness import RELOAD_UNTESTED, Blocker, Caveat, WriteBlocked
+from dnslb.model.dns.records import LOAD_S_MIN, ServedText, is_newer_serial
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, ZoneChangeListener
 from dnslb.providers.zonefile.reload import ReloadCommand

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.model.records import Change, Plan, Rollback, RRsetKey, ServerSerial, is_newer_serial
+from dnslb.model.dns.records import Change, Plan, Rollback, RRsetKey, ServerSerial, is_newer_serial
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.local_address import is_local_address

@@ -17,9 +17,9 @@ from typing import NamedTuple
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.model.records import is_newer_serial
+from dnslb.model.dns.records import is_newer_serial
 from dnslb.net.clock import Clock
-from dnslb.net.file_io_timeouts import read_file
+from dnslb.net.system.file_io_timeouts import read_file
 from dnslb.ports import Alerts
 
 Zones = Callable[[], Collection[str]]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
+from dnslb.model.dns.wildcards import Wildcard, find_wildcards
 from dnslb.model.names import ancestors
-from dnslb.model.wildcards import Wildcard, find_wildcards
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.parser import ZoneText, owners_and_types
 

@@ -18,18 +18,19 @@ from typing import Generic, TypeVar, assert_never
 import trio
 
 from dnslb.errors import LocalError
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.net.dns.resolver import SystemResolver
-from dnslb.sources.prober.checks import exec as exec_check, http, tcp
+from dnslb.sources.prober.checks import exec as exec_check, tcp
 from dnslb.sources.prober.checks.cname import TargetResolver
-from dnslb.sources.prober.checks.http import RequestTarget, TrustStore
-from dnslb.sources.prober.checks.http_codec import CheckExchange
-from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CheckContext, check_type_of
 from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.spoken_protocols import SpokenProtocols
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.codec import CheckExchange
+from dnslb.sources.prober.checks.web.http import RequestTarget, TrustStore
+from dnslb.sources.prober.checks.web.regex_client import RegexSearcher
 from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
 from dnslb.sources.prober.idle_connections import IdleConnections, Place, TrackedRequest
 from dnslb.sources.prober.request_pacer import RequestPacer

@@ -26,7 +26,7 @@ import socket
 from collections.abc import Callable, Container
 from typing import Generic, TypeVar
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.tcp import begin
 from dnslb.sources.prober.graceful_close import GracefulCloser

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import math
 
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.checks.registry import check_type_of
 from dnslb.sources.prober.result import CheckResult, RunningCheck
 

@@ -8,9 +8,9 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.response_origin import OriginNote, OriginSign
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.response_origin import OriginNote, OriginSign
 
 BECAME_FILE_S = 86_400.0
 """If a checked page changes from a dynamic response to a static file, dnslb warns for this long.

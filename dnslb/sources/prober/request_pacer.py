@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 
 GAP_S = 0.25
 """The time between requests to a paced server, unless the check's interval is too short for it."""

@@ -11,7 +11,7 @@ import os
 from functools import lru_cache
 from typing import NamedTuple, Protocol
 
-from dnslb.model.check_failure_reason import Reason
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.sanitize_text import bounded_message
 
 

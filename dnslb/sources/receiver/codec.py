@@ -21,16 +21,16 @@ import msgspec
 
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.errors import InvalidValue, SourceError
-from dnslb.model.check_failure_reason import Reason
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.exec_check import EXEC
+from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, Method, SourcedValue
+from dnslb.model.checks.monitor import Monitor, ProxyVersion
+from dnslb.model.checks.response_origin import OriginNote
+from dnslb.model.checks.service_protocols import Role, service_named
 from dnslb.model.cname import CnameCheck
-from dnslb.model.exec_check import EXEC
-from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.http_options import AGENT_CERTIFICATE, HttpOptions, Method, SourcedValue
-from dnslb.model.monitor import Monitor, ProxyVersion
-from dnslb.model.monitor_list import MonitorList
-from dnslb.model.response_origin import OriginNote
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, bounded_message
-from dnslb.model.service_protocols import Role, service_named
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
 MONITORS_TYPE = "application/vnd.dnslb.monitors+json"
 DOUBTS_TYPE = "application/vnd.dnslb.doubts+json"

@@ -17,12 +17,12 @@ from dataclasses import dataclass, field
 import trio
 
 from dnslb.errors import SourceError
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
-from dnslb.model.health import Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
 from dnslb.model.sanitize_text import bounded_message
-from dnslb.model.status import Severity
+from dnslb.model.views.status import Severity
+from dnslb.model.votes.health import Report
 from dnslb.net.clock import Clock
 from dnslb.net.http.messages import HttpError, Response, ServerRequest
 from dnslb.net.http.server import HttpServer

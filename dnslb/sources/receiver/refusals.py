@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.model.status import Severity
+from dnslb.model.views.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 

@@ -26,9 +26,9 @@ from dnslbctl.console.forms.preview import (
     text_line,
     warning_line,
 )
-from dnslbctl.display_terms import describe_override
-from dnslbctl.output import Line, clock, sanitize
-from dnslbctl.viewmodel import Key, ViewModel
+from dnslbctl.state.viewmodel import Key, ViewModel
+from dnslbctl.text.display_terms import describe_override
+from dnslbctl.text.output import Line, clock, sanitize
 
 EXTENSION_FIELDS = frozenset({"for", "reason"})
 """The fields that apply only when a drain is extended."""

@@ -20,9 +20,9 @@ from dnslbctl.console.forms.base import (
     format_command_line,
 )
 from dnslbctl.console.forms.preview import PreviewedForm
-from dnslbctl.output import Line, count, sanitize
 from dnslbctl.pages.changes import difference_lines, record_heading
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Line, count, sanitize
 
 RETURN = Kind.HELD_RETURN
 """The kind of alert for recovered addresses that need approval to be published again."""

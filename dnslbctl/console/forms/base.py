@@ -14,8 +14,8 @@ from typing import ClassVar
 
 from dnslb.api import messages
 from dnslbctl import cli
-from dnslbctl.output import Line
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Line
 
 COMMAND_S = 30.0
 """Seconds that the daemon may wait for a command to take effect before it replies."""

@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from dnslbctl.console.forms.base import Field, FormEvaluation, Order
 from dnslbctl.console.forms.overrides import KINDS, LENGTH, REASON
 from dnslbctl.console.forms.preview import PreviewedForm, build_row_request
-from dnslbctl.output import Line, count
-from dnslbctl.viewmodel import Key, ViewModel
+from dnslbctl.state.viewmodel import Key, ViewModel
+from dnslbctl.text.output import Line, count
 
 
 @dataclass(frozen=True)

@@ -22,9 +22,9 @@ from dnslbctl.console.forms.base import (
 )
 from dnslbctl.console.forms.preview import text_line, warning_line
 from dnslbctl.console.rows import BEHIND_ENTRIES
-from dnslbctl.output import Line, sanitize
-from dnslbctl.quorum import is_reachability_unknown, is_unreachable, quorum
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable, quorum
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Line, sanitize
 
 TARGET = "/raft"
 PREVIOUS = "previous_index"

@@ -21,10 +21,10 @@ from dnslbctl.console.forms.preview import (
     text_line,
     warning_line,
 )
-from dnslbctl.display_terms import describe_override
-from dnslbctl.output import Line, count, format_expiry, sanitize
 from dnslbctl.pages.changes import summarize_address_diff
-from dnslbctl.viewmodel import EndpointRow, Key, ViewModel
+from dnslbctl.state.viewmodel import EndpointRow, Key, ViewModel
+from dnslbctl.text.display_terms import describe_override
+from dnslbctl.text.output import Line, count, format_expiry, sanitize
 
 REASON = Field("reason", "reason", hint="INC-1234 disk swap")
 LENGTH = Field("for", "duration", "2h", "30m, 2h, 1d, forever")

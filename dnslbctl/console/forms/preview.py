@@ -24,8 +24,8 @@ from dnslbctl.console.forms.base import (
     format_command_line,
     parse_duration,
 )
-from dnslbctl.output import Line, clock, sanitize
-from dnslbctl.viewmodel import ViewModel
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Line, clock, sanitize
 
 REASON_REQUIRED = "enter a reason; other operators will see it"
 _LOADING_PREVIEW = "loading the preview"

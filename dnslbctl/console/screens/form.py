@@ -21,11 +21,11 @@ from dnslbctl.console import background
 from dnslbctl.console.forms.base import CONFIRM, Field, Form, FormEvaluation
 from dnslbctl.console.forms.submit import Outcome
 from dnslbctl.console.screens.base import OverlayScreen
-from dnslbctl.console.styles import TextStyler
+from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.choice import Choice
 from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.console.widgets.text_input import TextInput
-from dnslbctl.output import Line, sanitize
+from dnslbctl.text.output import Line, sanitize
 
 State = Literal["opening", "open", "sent", "done"]
 Judge = Callable[[Form, dict[str, str]], FormEvaluation]

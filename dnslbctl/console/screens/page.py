@@ -15,7 +15,7 @@ from textual.widgets import Static
 from dnslbctl.client import Failed
 from dnslbctl.console import background
 from dnslbctl.console.screens.base import OverlayScreen
-from dnslbctl.output import sanitize
+from dnslbctl.text.output import sanitize
 
 Fetch = Callable[[int], Awaitable[Text]]
 

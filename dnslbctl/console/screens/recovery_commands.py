@@ -12,9 +12,9 @@ from textual.content import Content
 from textual.screen import ModalScreen
 
 from dnslbctl.console.recovery_advice import RecoveryStep
-from dnslbctl.console.styles import TextStyler
+from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.styled_text import StyledText
-from dnslbctl.output import Line
+from dnslbctl.text.output import Line
 
 
 class RecoveryCommandsScreen(ModalScreen[None]):

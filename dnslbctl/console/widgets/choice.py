@@ -12,7 +12,7 @@ from textual.message import Message
 from textual.reactive import reactive
 from textual.widget import Widget
 
-from dnslbctl.console.styles import TextStyler
+from dnslbctl.console.terminal.styles import TextStyler
 
 LINES_MAX = 5
 """The maximum number of visible options; a longer list scrolls around the selected one."""

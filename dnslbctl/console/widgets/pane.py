@@ -10,7 +10,7 @@ from textual.containers import Vertical
 from textual.content import Content
 from textual.geometry import Region
 
-from dnslbctl.console.styles import TextStyler
+from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.rowlist import RowList
 from dnslbctl.console.widgets.styled_text import StyledText
 

@@ -33,8 +33,8 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from dnslbctl.console.columns import Column
-from dnslbctl.console.styles import TextStyler
-from dnslbctl.output import Span
+from dnslbctl.console.terminal.styles import TextStyler
+from dnslbctl.text.output import Span
 
 if TYPE_CHECKING:
     from textual.events import Event

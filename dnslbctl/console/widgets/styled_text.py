@@ -11,8 +11,8 @@ from textual.events import Click
 from textual.strip import Strip
 from textual.widgets import Static
 
-from dnslbctl.console.styles import TextStyler
-from dnslbctl.output import Line
+from dnslbctl.console.terminal.styles import TextStyler
+from dnslbctl.text.output import Line
 
 _VALUE_WIDTH_MIN = 20
 GO = "go"

@@ -17,16 +17,16 @@ import trio.testing
 from dnslb.api import legacy_text
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member_assembly import MemberOptions, RaftElection
+from dnslb.election.raft.network.transport import Dial, accept_any_peer
 from dnslb.election.raft.status import MemberInfo
-from dnslb.election.raft.transport import Dial, accept_any_peer
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import ClusterCommand, ClusterReply
-from dnslb.model.health import Report
-from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply
+from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.status import NO_FACTS, AlertFacts
-from dnslb.model.stored_state import StoredState
+from dnslb.model.state.stored_state import StoredState
+from dnslb.model.views.status import NO_FACTS, AlertFacts
+from dnslb.model.votes.health import Report
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 

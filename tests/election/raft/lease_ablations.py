@@ -9,7 +9,7 @@ import math
 
 from msgspec.structs import replace
 
-from dnslb.election.raft.lease import LeaseInterval, LeaseRelease, LeaseState
+from dnslb.election.raft.consensus.lease import LeaseInterval, LeaseRelease, LeaseState
 from tests.election.raft.lease_members import Member, Message
 from tests.election.raft.lease_model import LeaseModel
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dnslb.election.raft.lease import LeaseState
+from dnslb.election.raft.consensus.lease import LeaseState
 
 Config = frozenset[str]
 

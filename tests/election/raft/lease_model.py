@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 import random
 
-from dnslb.election.raft.lease import DRIFT, LeaseRelease, LeaseState
+from dnslb.election.raft.consensus.lease import DRIFT, LeaseRelease, LeaseState
 from tests.election.raft.lease_members import Config, Member, Message, Overlap
 
 MESSAGES_MAX = 40

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from dnslb.election.raft.lease import LeaseRelease, LeaseState
+from dnslb.election.raft.consensus.lease import LeaseRelease, LeaseState
 
 LEASE_S = 2.0
 VOTERS = ("a", "b", "c")

@@ -6,7 +6,13 @@ in `durable` when the machine stops is gone.
 
 from __future__ import annotations
 
-from dnslb.election.raft.log import HardState, RaftEntry, RaftSnapshot, StoredMember, WriteBatch
+from dnslb.election.raft.consensus.log import (
+    HardState,
+    RaftEntry,
+    RaftSnapshot,
+    StoredMember,
+    WriteBatch,
+)
 from dnslb.errors import StoreError
 
 

@@ -10,8 +10,9 @@ from dataclasses import dataclass, field
 import trio
 import trio.testing
 
-from dnslb.election.raft import transport
-from dnslb.election.raft.handshake import (
+from dnslb.election.raft.consensus.messages import MESSAGE_BYTES_MAX, Message
+from dnslb.election.raft.network import transport
+from dnslb.election.raft.network.handshake import (
     ADMISSION_S,
     MAGIC,
     ConnectionFailure,
@@ -21,8 +22,7 @@ from dnslb.election.raft.handshake import (
     RunIdMessage,
     greeting_frame,
 )
-from dnslb.election.raft.messages import MESSAGE_BYTES_MAX, Message
-from dnslb.election.raft.transport import Transport
+from dnslb.election.raft.network.transport import Transport
 from tests.election.raft.stage import configuration
 
 SETTLED_S = 0.01

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 import trio
 import trio.testing
 
-from dnslb.election.raft.core import RaftMember, RaftSettings, bootstrap_cluster
-from dnslb.election.raft.lease import LAN
-from dnslb.election.raft.log import RaftLog, RaftServer, RaftStorage
+from dnslb.election.raft.consensus.core import RaftMember, RaftSettings, bootstrap_cluster
+from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.log import RaftLog, RaftServer, RaftStorage
 from dnslb.election.raft.node import RaftNode
 from dnslb.errors import StoreError
 from dnslb.net.clock import FakeClock

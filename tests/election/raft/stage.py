@@ -8,9 +8,9 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import TypeVar
 
-from dnslb.election.raft.core import Effects, ProposalResult, RaftMember, RaftSettings
-from dnslb.election.raft.lease import LAN
-from dnslb.election.raft.log import (
+from dnslb.election.raft.consensus.core import Effects, ProposalResult, RaftMember, RaftSettings
+from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.log import (
     RaftConfiguration,
     RaftEntry,
     RaftLog,
@@ -18,7 +18,7 @@ from dnslb.election.raft.log import (
     bootstrap_entry,
     regular_command,
 )
-from dnslb.election.raft.messages import (
+from dnslb.election.raft.consensus.messages import (
     AppendEntries,
     AppendEntriesReply,
     InstallSnapshot,

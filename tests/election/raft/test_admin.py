@@ -7,7 +7,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from dnslb.election.raft.admin import MembershipChanges, why_not_electable
+from dnslb.election.raft.membership.admin import MembershipChanges, why_not_electable
 from dnslb.errors import CommandRefused
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import NodeCluster, RunningNode, node_cluster
@@ -118,7 +118,9 @@ async def test_a_member_of_another_cluster_is_refused(autojump_clock: Clock) -> 
 async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
     autojump_clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dnslb.election.raft.join_version_check.READS_ALL_COMMANDS_SINCE", 1)
+    monkeypatch.setattr(
+        "dnslb.election.raft.membership.join_version_check.READS_ALL_COMMANDS_SINCE", 1
+    )
     async with node_cluster() as (made, _):
         await made.stop("a")
         made.places["a"].version = 2

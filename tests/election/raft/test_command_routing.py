@@ -8,8 +8,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.raft.command_routing import STAMP
-from dnslb.election.raft.peer_clocks import PeerClocks
+from dnslb.election.raft.peers.command_routing import STAMP
+from dnslb.election.raft.peers.peer_clocks import PeerClocks
 from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, StoreError
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.operator_commands import Command, CommandRecord

@@ -9,11 +9,11 @@ import trio
 import trio.lowlevel
 import trio.testing
 
-from dnslb.election.raft import admin
-from dnslb.election.raft.admin import ARGUMENTS, LEADER_COMMANDS, MUTATING_COMMANDS
+from dnslb.election.raft.membership import admin
+from dnslb.election.raft.membership.admin import ARGUMENTS, LEADER_COMMANDS, MUTATING_COMMANDS
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import ClusterReply
-from dnslb.model.status import StatusAlert
+from dnslb.model.election.cluster import ClusterReply
+from dnslb.model.views.status import StatusAlert
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

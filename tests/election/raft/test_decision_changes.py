@@ -6,16 +6,16 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.withdrawal_guard import Withdrawal, WithdrawalGuard
-from dnslb.election.raft import decision_diff
-from dnslb.election.raft.decision_diff import AGE_S_OFF_MAX, DecisionStep
-from dnslb.election.raft.log import COMMAND_BYTES_MAX
-from dnslb.election.raft.state_machine import ReplicatedStateMachine, to_bytes
+from dnslb.decide.guard.withdrawal_guard import Withdrawal, WithdrawalGuard
+from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
+from dnslb.election.raft.storage import decision_diff
+from dnslb.election.raft.storage.decision_diff import AGE_S_OFF_MAX, DecisionStep
+from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine, to_bytes
 from dnslb.errors import InvalidValue
 from dnslb.model.current_time import Now
-from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import (
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     HeldWithdrawals,

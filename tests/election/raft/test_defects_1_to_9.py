@@ -9,10 +9,10 @@ from collections.abc import Callable
 
 import pytest
 
-from dnslb.election.raft.core import RaftSettings
-from dnslb.election.raft.lease import LAN, WAN, promise_s
-from dnslb.election.raft.log import ConfigurationChange, RaftEntry, configuration_command
-from dnslb.election.raft.messages import (
+from dnslb.election.raft.consensus.core import RaftSettings
+from dnslb.election.raft.consensus.lease import LAN, WAN, promise_s
+from dnslb.election.raft.consensus.log import ConfigurationChange, RaftEntry, configuration_command
+from dnslb.election.raft.consensus.messages import (
     InstallSnapshot,
     PreVote,
     PreVoteReply,

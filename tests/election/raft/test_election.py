@@ -9,13 +9,13 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.lease import LAN, promise_s
-from dnslb.election.raft.state_machine import RecordMarkers
+from dnslb.election.raft.consensus.lease import LAN, promise_s
+from dnslb.election.raft.storage.state_machine import RecordMarkers
 from dnslb.election.resignation_backoff import PAUSE_S_MIN
 from dnslb.errors import CommandRefused, StoreError, StoreUncertain
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, Override, SetOverrides
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import (
+from dnslb.model.state.stored_state import (
     ActivateConfig,
     ConfigDigests,
     Flaps,

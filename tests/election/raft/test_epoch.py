@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dnslb.errors import StoreError
-from dnslb.model.lease import EPOCH_MAX
+from dnslb.model.election.lease import EPOCH_MAX
 from tests.election.raft.daemons import raft_cluster
 
 Clock = trio.testing.MockClock

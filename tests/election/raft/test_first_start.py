@@ -13,9 +13,9 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.core import RaftMember
-from dnslb.election.raft.lease import WAN
-from dnslb.election.raft.log import RaftServer
+from dnslb.election.raft.consensus.core import RaftMember
+from dnslb.election.raft.consensus.lease import WAN
+from dnslb.election.raft.consensus.log import RaftServer
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

@@ -11,19 +11,8 @@ from typing import get_args
 
 import pytest
 
-from dnslb.election.raft import messages, peer_messages, state_machine
-from dnslb.election.raft.decision_diff import DecisionStep
-from dnslb.election.raft.handshake import (
-    CloneCheckResult,
-    Greeting,
-    HandshakeComplete,
-    HandshakeRefusal,
-    Hello,
-    RunCheck,
-    RunIdMessage,
-    greeting_frame,
-)
-from dnslb.election.raft.log import (
+from dnslb.election.raft.consensus import messages
+from dnslb.election.raft.consensus.log import (
     AcceptedRun,
     HardState,
     RaftConfiguration,
@@ -33,7 +22,7 @@ from dnslb.election.raft.log import (
     WriteBatch,
     bootstrap_entry,
 )
-from dnslb.election.raft.messages import (
+from dnslb.election.raft.consensus.messages import (
     AppendEntries,
     AppendEntriesReply,
     InstallSnapshot,
@@ -48,7 +37,18 @@ from dnslb.election.raft.messages import (
     StaleTermMessage,
     TimeoutNow,
 )
-from dnslb.election.raft.peer_messages import (
+from dnslb.election.raft.network import peer_messages
+from dnslb.election.raft.network.handshake import (
+    CloneCheckResult,
+    Greeting,
+    HandshakeComplete,
+    HandshakeRefusal,
+    Hello,
+    RunCheck,
+    RunIdMessage,
+    greeting_frame,
+)
+from dnslb.election.raft.network.peer_messages import (
     Alert,
     ClusterProgressMessage,
     LeaderAlerts,
@@ -66,12 +66,14 @@ from dnslb.election.raft.peer_messages import (
     SharedFacts,
     SoftwareInfoMessage as PeerFacts,
 )
-from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
-from dnslb.election.raft.state_machine import CommandPart, RecordMarkers
-from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
-from dnslb.model.cluster import ClusterCommand, ClusterReply
+from dnslb.election.raft.storage import state_machine
+from dnslb.election.raft.storage.decision_diff import DecisionStep
+from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME, SqliteStore
+from dnslb.election.raft.storage.state_machine import CommandPart, RecordMarkers
+from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import Command
-from dnslb.model.stored_state import RecordAutoChecks
+from dnslb.model.state.stored_state import RecordAutoChecks
 
 MEMBERS = RaftConfiguration("c1", 7, (RaftServer("a", "a:1", "voter", "ab"),))
 RAFT: list[tuple[Message, bytes]] = [

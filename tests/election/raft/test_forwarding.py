@@ -9,13 +9,13 @@ import trio
 import trio.lowlevel
 import trio.testing
 
-from dnslb.election.raft import forwarding
-from dnslb.election.raft.peer_messages import LeaderReply
-from dnslb.election.raft.peer_queries import ASK_EVERY_S
+from dnslb.election.raft.network.peer_messages import LeaderReply
+from dnslb.election.raft.peers import forwarding
+from dnslb.election.raft.peers.peer_queries import ASK_EVERY_S
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
-from dnslb.model.cluster import ClusterCommand, ClusterReply
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import Command
-from dnslb.model.status import AlertFacts, StatusAlert
+from dnslb.model.views.status import AlertFacts, StatusAlert
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

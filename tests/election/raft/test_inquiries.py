@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dnslb.config.digests import digest_parts
-from dnslb.election.raft.peer_queries import OwnAlerts, PeerPoller
+from dnslb.election.raft.peers.peer_queries import OwnAlerts, PeerPoller
 from dnslb.errors import CommandRefused
 from tests.config.loading import MINIMAL, Loader
 from tests.election.raft.daemons import raft_cluster

@@ -7,7 +7,7 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from dnslb.election.raft.log import (
+from dnslb.election.raft.consensus.log import (
     FIRST_ENTRY,
     ConfigurationChange,
     HardState,
@@ -21,7 +21,7 @@ from dnslb.election.raft.log import (
     configuration_command,
     regular_command,
 )
-from dnslb.election.raft.sqlite_store import _find_inconsistency
+from dnslb.election.raft.storage.sqlite_store import _find_inconsistency
 from dnslb.errors import InvalidValue, StoreError
 from tests.election.raft.memory_store import MemoryStore
 

@@ -9,8 +9,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.log import COMMAND
-from dnslb.election.raft.state_machine import DELTA_SINCE
+from dnslb.election.raft.consensus.log import COMMAND
+from dnslb.election.raft.storage.state_machine import DELTA_SINCE
 from tests.election.large_decision import all_withdrawn
 from tests.election.raft.daemons import raft_cluster
 

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from dnslb.election.raft.lease import (
+from dnslb.election.raft.consensus.lease import (
     DRIFT,
     LAN,
     LEASE_S_MAX,

@@ -7,7 +7,7 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from dnslb.election.raft.lease import LeaseRelease, LeaseState
+from dnslb.election.raft.consensus.lease import LeaseRelease, LeaseState
 from tests.election.raft.lease_search import LEASE_S, VOTERS, Note, Rules, search
 
 

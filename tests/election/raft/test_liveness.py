@@ -9,9 +9,9 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft import peer_messages
-from dnslb.election.raft.log import RaftServer
-from dnslb.election.raft.peer_messages import ClusterProgressMessage, MemberProgress
+from dnslb.election.raft.consensus.log import RaftServer
+from dnslb.election.raft.network import peer_messages
+from dnslb.election.raft.network.peer_messages import ClusterProgressMessage, MemberProgress
 from dnslb.election.raft.status import (
     REPORT_AGE_S_MAX,
     PeerContact,

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.election.raft.core import PENDING_MAX, RaftSettings
-from dnslb.election.raft.lease import LAN, promise_s
-from dnslb.election.raft.log import COMMAND_BYTES_MAX, RaftEntry, opaque_command, regular_command
-from dnslb.election.raft.messages import (
+from dnslb.election.raft.consensus.core import PENDING_MAX, RaftSettings
+from dnslb.election.raft.consensus.lease import LAN, promise_s
+from dnslb.election.raft.consensus.log import (
+    COMMAND_BYTES_MAX,
+    RaftEntry,
+    opaque_command,
+    regular_command,
+)
+from dnslb.election.raft.consensus.messages import (
     AppendEntries,
     PreVote,
     PreVoteReply,

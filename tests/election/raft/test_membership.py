@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.election.raft.log import (
+from dnslb.election.raft.consensus.log import (
     MEMBERS_MAX,
     ConfigurationChange,
     RaftConfiguration,

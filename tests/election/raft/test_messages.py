@@ -10,22 +10,14 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.election.raft.handshake import (
-    HELLO_BYTES_MAX,
-    MAGIC,
-    FrameReader,
-    HandshakeRefusal,
-    Hello,
-    LocalIdentity,
-    frame,
-    greeting_frame,
-    greeting_from_bytes,
-    is_removed,
-    why_refused,
+from dnslb.election.raft.consensus.lease import LEASE_S_MAX, PROMISE_S_MAX
+from dnslb.election.raft.consensus.log import (
+    COMMAND_BYTES_MAX,
+    STATE_BYTES_MAX,
+    RaftConfiguration,
+    RaftEntry,
 )
-from dnslb.election.raft.lease import LEASE_S_MAX, PROMISE_S_MAX
-from dnslb.election.raft.log import COMMAND_BYTES_MAX, STATE_BYTES_MAX, RaftConfiguration, RaftEntry
-from dnslb.election.raft.messages import (
+from dnslb.election.raft.consensus.messages import (
     BATCH_BYTES_MAX,
     CHUNK_BYTES_MAX,
     ENTRIES_MAX,
@@ -42,6 +34,19 @@ from dnslb.election.raft.messages import (
     TimeoutNow,
     from_bytes,
     to_bytes,
+)
+from dnslb.election.raft.network.handshake import (
+    HELLO_BYTES_MAX,
+    MAGIC,
+    FrameReader,
+    HandshakeRefusal,
+    Hello,
+    LocalIdentity,
+    frame,
+    greeting_frame,
+    greeting_from_bytes,
+    is_removed,
+    why_refused,
 )
 from dnslb.errors import InvalidValue
 from tests.election.raft.stage import configuration, entry

@@ -13,11 +13,11 @@ import trio.testing
 
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
-from dnslb.election.raft import sibling_directories
-from dnslb.election.raft.core import bootstrap_cluster
-from dnslb.election.raft.log import RaftLog
-from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.consensus.core import bootstrap_cluster
+from dnslb.election.raft.consensus.log import RaftLog
 from dnslb.election.raft.status import WAITING
+from dnslb.election.raft.storage import sibling_directories
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.state_directory import StateDirectory
 from tests.election.raft.daemons import raft_cluster
 

@@ -9,10 +9,10 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.core import PENDING_MAX, bootstrap_cluster
-from dnslb.election.raft.lease import LAN
-from dnslb.election.raft.log import COMMAND_BYTES_MAX, RaftLog, RaftServer
-from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.consensus.core import PENDING_MAX, bootstrap_cluster
+from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX, RaftLog, RaftServer
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import NodeCluster, RunningNode, node_cluster

@@ -10,11 +10,9 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.admin import MembershipChanges
-from dnslb.election.raft.core import RaftMember, RaftSettings
-from dnslb.election.raft.handshake import why_refused
-from dnslb.election.raft.lease import LAN
-from dnslb.election.raft.log import (
+from dnslb.election.raft.consensus.core import RaftMember, RaftSettings
+from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.log import (
     FIRST_ENTRY,
     NO_OP,
     ConfigurationChange,
@@ -25,11 +23,13 @@ from dnslb.election.raft.log import (
     bootstrap_entry,
     configuration_command,
 )
-from dnslb.election.raft.recovery import inspect_lost_cluster, recover_cluster
-from dnslb.election.raft.sqlite_store import SqliteStore, why_no_store
+from dnslb.election.raft.membership.admin import MembershipChanges
+from dnslb.election.raft.network.handshake import why_refused
+from dnslb.election.raft.storage.recovery import inspect_lost_cluster, recover_cluster
+from dnslb.election.raft.storage.sqlite_store import SqliteStore, why_no_store
 from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
-from dnslb.model.lease import next_epoch
+from dnslb.model.election.lease import next_epoch
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import RunningNode, node_cluster
 from tests.election.raft.stage import Lines, configuration, entry

@@ -9,10 +9,10 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.config.loadbalancers import ENDPOINTS_MAX
-from dnslb.election.raft import peer_messages
-from dnslb.election.raft.messages import PEER_PAYLOAD_BYTES_MAX
-from dnslb.election.raft.peer_messages import (
+from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
+from dnslb.election.raft.consensus.messages import PEER_PAYLOAD_BYTES_MAX
+from dnslb.election.raft.network import peer_messages
+from dnslb.election.raft.network.peer_messages import (
     REPORT_MESSAGES_MAX,
     LeaderReply,
     MonitorIdsMessage,
@@ -20,11 +20,11 @@ from dnslb.election.raft.peer_messages import (
     RelayedReport,
     SoftwareInfoMessage,
 )
-from dnslb.election.raft.report_relay import ReportRelay
+from dnslb.election.raft.peers.report_relay import ReportRelay
 from dnslb.errors import InvalidValue
-from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.monitor import Monitor
-from dnslb.model.monitor_list import MonitorList
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.election.raft.daemons import raft_cluster

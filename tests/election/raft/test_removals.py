@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dnslb.api.codec import to_time
-from dnslb.election.raft.peer_messages import MemberRemovedMessage
+from dnslb.election.raft.network.peer_messages import MemberRemovedMessage
 from tests.election.raft.daemons import raft_cluster
 from tests.election.raft.test_commands import index, refused
 

@@ -8,11 +8,11 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft import admin
-from dnslb.election.raft.log import RaftConfiguration
+from dnslb.election.raft.consensus.log import RaftConfiguration
+from dnslb.election.raft.membership import admin
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Pause, SetPause
-from dnslb.model.stored_state import StoredState
+from dnslb.model.state.stored_state import StoredState
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 from tests.election.raft.test_commands import refused, suffrages
 

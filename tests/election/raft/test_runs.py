@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.handshake import ADMISSION_S, PROOF_S, RENEWAL_S
+from dnslb.election.raft.network.handshake import ADMISSION_S, PROOF_S, RENEWAL_S
 from dnslb.errors import CommandRefused
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 

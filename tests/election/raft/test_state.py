@@ -10,8 +10,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.log import COMMAND_BYTES_MAX
-from dnslb.election.raft.state_machine import (
+from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
+from dnslb.election.raft.storage.state_machine import (
     DELTA_SINCE,
     RecordMarkers,
     ReplicatedStateMachine,
@@ -22,7 +22,8 @@ from dnslb.election.raft.state_machine import (
     without_new_fields,
 )
 from dnslb.errors import InvalidValue, StoreError
-from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import (
     Approval,
     Approve,
@@ -36,8 +37,7 @@ from dnslb.model.operator_commands import (
     SetOverrides,
     SetPause,
 )
-from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import (
+from dnslb.model.state.stored_state import (
     ActivateConfig,
     ConfigDigests,
     Flaps,

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.raft.log import (
+from dnslb.election.raft.consensus.log import (
     FIRST_ENTRY,
     AcceptedRun,
     ConfigurationChange,
@@ -27,7 +27,7 @@ from dnslb.election.raft.log import (
     configuration_command,
     regular_command,
 )
-from dnslb.election.raft.sqlite_store import (
+from dnslb.election.raft.storage.sqlite_store import (
     DATABASE_NAME,
     FORGET_ENTRIES_MAX,
     SqliteStore,

@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.model.status import Severity
+from dnslb.model.views.status import Severity
 from tests.election.raft.daemons import raft_cluster
 
 Clock = trio.testing.MockClock

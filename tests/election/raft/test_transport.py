@@ -8,8 +8,17 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft import transport
-from dnslb.election.raft.handshake import (
+from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX, RaftEntry
+from dnslb.election.raft.consensus.messages import (
+    MESSAGE_BYTES_MAX,
+    AppendEntries,
+    Message,
+    RequestVote,
+    StaleTermMessage,
+    to_bytes,
+)
+from dnslb.election.raft.network import transport
+from dnslb.election.raft.network.handshake import (
     HELLO_BYTES_MAX,
     MAGIC,
     HandshakeRefusal,
@@ -19,16 +28,7 @@ from dnslb.election.raft.handshake import (
     greeting_frame,
     greeting_from_bytes,
 )
-from dnslb.election.raft.log import COMMAND_BYTES_MAX, RaftEntry
-from dnslb.election.raft.messages import (
-    MESSAGE_BYTES_MAX,
-    AppendEntries,
-    Message,
-    RequestVote,
-    StaleTermMessage,
-    to_bytes,
-)
-from dnslb.election.raft.transport import (
+from dnslb.election.raft.network.transport import (
     GREETING_S,
     GREETINGS_EACH_MAX,
     QUEUE_FRAMES_MAX,

@@ -8,8 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.handshake import Hello, LocalIdentity, greeting_frame
-from dnslb.election.raft.transport import GREETING_S
+from dnslb.election.raft.network.handshake import Hello, LocalIdentity, greeting_frame
+from dnslb.election.raft.network.transport import GREETING_S
 from dnslb.errors import CommandRefused
 from tests.election.raft.network import SETTLED_S, identity, network
 from tests.election.raft.stage import configuration

@@ -10,14 +10,14 @@ import resource
 import sys
 from pathlib import Path
 
-from dnslb.election.raft.log import (
+from dnslb.election.raft.consensus.log import (
     RaftConfiguration,
     RaftEntry,
     RaftLog,
     RaftSnapshot,
     regular_command,
 )
-from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.errors import StoreError
 
 COMPACT_EVERY = 40

@@ -38,5 +38,5 @@ def get_renamed_code(loader: SourceFileLoader, fullname: str) -> CodeType | None
 if __name__ == "__main__":
     SourceFileLoader.get_code = get_renamed_code
     runpy.run_path(str(HERE / "compute.py"), run_name="__main__")
-    guard = sys.modules["dnslb.model.decision_settings"].GuardSettings_renamed()
+    guard = sys.modules["dnslb.model.state.decision_settings"].GuardSettings_renamed()
     assert repr(guard).startswith("GuardSettings_renamed(max_withdraw_total_renamed=")

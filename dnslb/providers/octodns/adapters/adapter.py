@@ -12,9 +12,9 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any, ClassVar
 
 from dnslb.errors import ProviderRefusal
+from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.octodns.http_trace import DENIED
 from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
-from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
 WITHDRAWN_MAX = 100
 """The maximum number of withdrawn addresses per name whose record attributes are remembered."""

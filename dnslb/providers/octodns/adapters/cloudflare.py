@@ -11,13 +11,13 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
+from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import MANAGED_RTYPES
-from dnslb.model.loadbalancer import address_of
+from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
 from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
 from dnslb.providers.octodns.zone_conversion import absolute_name
-from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
 AUTO_TTL, AUTO_TTL_S = 1, 300
 """Cloudflare's API value for the TTL "Auto", and the TTL that its name servers return for it."""

@@ -7,13 +7,13 @@ from dataclasses import replace
 from typing import Any
 
 from dnslb.errors import ProviderRefusal
+from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import MANAGED_RTYPES
-from dnslb.model.loadbalancer import address_of
-from dnslb.model.readiness import Blocker
+from dnslb.model.dns.readiness import Blocker
+from dnslb.providers.common.service_zone import ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
 from dnslb.providers.octodns.zone_conversion import absolute_name
-from dnslb.providers.service_zone import ZoneContents
 
 TTL_MIN_S = 60
 

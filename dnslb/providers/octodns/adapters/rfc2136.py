@@ -6,9 +6,9 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from dnslb.model.readiness import Blocker
+from dnslb.model.dns.readiness import Blocker
+from dnslb.providers.common.service_zone import ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.service_zone import ZoneContents
 
 _DELETES_FIRST = Blocker(
     "dnslb does not write CNAMEs through octodns_bind.Rfc2136Provider. That provider deletes "

@@ -20,14 +20,14 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.monitor import Monitor
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.clock import mono_s
 from dnslb.net.dns.name_watcher import TTL_S_MAX, TTL_S_MIN, LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
-from dnslb.sources.prober.checks.http import CheckServices
+from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import CheckResult, failed, not_checked
 
 WAIT_S = 1.0

@@ -15,7 +15,7 @@ import socket
 import dns.rcode
 import trio
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.dns import wire
 from dnslb.sources.prober.result import (
     SUCCESS,

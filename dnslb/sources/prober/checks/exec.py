@@ -9,11 +9,11 @@ from __future__ import annotations
 import math
 import os
 
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.exec_check import CRITICAL, OK, WARNING
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.exec_check import CRITICAL, OK, WARNING
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import bounded_message
-from dnslb.net.subprocesses import run_command, without_secrets
+from dnslb.net.system.subprocesses import run_command, without_secrets
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 
 AT_ONCE_MAX = 16

@@ -10,7 +10,7 @@ import socket
 
 import trio
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import (
     SUCCESS,
     CheckResult,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import socket
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import tcp
 
 LOCAL_HEADER = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"

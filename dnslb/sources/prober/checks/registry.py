@@ -15,24 +15,14 @@ from typing import Literal, NamedTuple, assert_never
 
 import trio
 
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.monitor import PROTOCOLS, Monitor, Protocol
-from dnslb.model.service_protocols import SERVICES, Service
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import PROTOCOLS, Monitor, Protocol
+from dnslb.model.checks.service_protocols import SERVICES, Service
 from dnslb.sources.prober.checks import (
     dns,
     exec as exec_check,
-    http,
-    http_diagnosis,
-    imap,
-    ldap,
-    mqtt,
-    mysql,
     ping,
-    postgres,
-    redis,
     service_base,
-    smtp,
-    ssh,
     tcp,
     tcp_script,
     tls,
@@ -43,8 +33,11 @@ from dnslb.sources.prober.checks.cname import (
     TargetResolver,
     check_any_address,
 )
-from dnslb.sources.prober.checks.http import CheckServices, RequestTarget, TrustStore
+from dnslb.sources.prober.checks.diagnosis import http_diagnosis
 from dnslb.sources.prober.checks.service_base import Exchange, ServerStates
+from dnslb.sources.prober.checks.services import imap, ldap, mqtt, mysql, postgres, redis, smtp, ssh
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.http import CheckServices, RequestTarget, TrustStore
 from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, Progress, timed_out
 
 Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]

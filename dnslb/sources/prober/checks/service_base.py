@@ -19,14 +19,14 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.check_failure_reason import Reason
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.buffered_connection import Connection
-from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.checks.spoken_protocols import ServerKey, SpokenProtocols
+from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, not_checked
 
 TIMEOUT_SHARE = 0.8

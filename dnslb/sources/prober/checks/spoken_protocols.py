@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 import trio
 
-from dnslb.net.file_io_timeouts import read_file
+from dnslb.net.system.file_io_timeouts import read_file
 
 FILE_NAME = "spoken-protocols.json"
 SERVERS_MAX = 40_000

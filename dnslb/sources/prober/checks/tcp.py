@@ -13,7 +13,7 @@ import struct
 
 import trio
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import (
     SUCCESS,
     CheckFailed,

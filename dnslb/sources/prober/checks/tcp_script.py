@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 import socket
 
-from dnslb.model.monitor import END_OF_INPUT, Monitor
+from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
 from dnslb.model.sanitize_text import excerpt
-from dnslb.sources.prober.checks import mqtt, proxy_header, service_base
+from dnslb.sources.prober.checks import proxy_header, service_base
 from dnslb.sources.prober.checks.buffered_connection import CLOSED, TOO_LONG, Connection
-from dnslb.sources.prober.checks.http import CheckServices
+from dnslb.sources.prober.checks.services import mqtt
+from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, Progress, failed
 
 _EXCERPT_BYTES = 400

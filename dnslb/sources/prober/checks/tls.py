@@ -14,12 +14,13 @@ from typing import Any
 
 import trio
 
-from dnslb.model.monitor import Monitor
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks import http, proxy_header, service_base, tcp_script
+from dnslb.sources.prober.checks import proxy_header, service_base, tcp_script
 from dnslb.sources.prober.checks.buffered_connection import CLOSE_S_MAX, CLOSED, Connection
-from dnslb.sources.prober.checks.client_identity import FailedBeforeCertificate
-from dnslb.sources.prober.checks.http import CheckServices, TrustStore
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.client_identity import FailedBeforeCertificate
+from dnslb.sources.prober.checks.web.http import CheckServices, TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, Progress
 
 

@@ -11,11 +11,12 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from dnslb import __version__
-from dnslb.cli.help_lookup import PAGES as HELP_PAGES, SUMMARY
+from dnslb.cli.framework.help_lookup import PAGES as HELP_PAGES, SUMMARY
 from dnslb.config.help_page_format import HelpPage, format_option
 from dnslb.config.reference import default_text, option_default, sections
-from dnslb.config.table_keys import LB_KEYS
-from dnslbctl import cli, help_text, raft_usage
+from dnslb.config.tables.table_keys import LB_KEYS
+from dnslbctl import cli, help_text
+from dnslbctl.usage import raft_usage
 
 _MARKDOWN = ((r"\[(.+?)\]\(.+?\)", r"\1"), (r"`(.+?)`", r"\1"))
 

@@ -1,0 +1,92 @@
+"""Advice on HTTP checks that fail for a known cause, and on auto-detection that finds no check."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from typing import assert_never
+
+from dnslb.model.balancers.auto_checks import UNKNOWN_HERE, DetectionResult
+from dnslb.model.checks.check_failure_reason import Cause
+
+_FAILURES_SHOWN_MAX = 3
+
+
+def client_certificate_expiry(path: str, ends_wall: float) -> str:
+    """Return the warning for a check's client certificate that expires soon or has expired."""
+    ends = datetime.fromtimestamp(ends_wall, UTC)
+    return (
+        f"the client certificate {path} has the expiry date {ends:%Y-%m-%d %H:%M}Z; after that, "
+        "checks of servers that require it have no result, so those servers cannot fail over"
+    )
+
+
+def cause_advice(cause: Cause) -> str:
+    """Return how to fix a check that fails because of ``cause``."""
+    match cause:
+        case "client-certificate":
+            return "set client-crt and client-key to a certificate that the server accepts"
+        case "http2":
+            return "use a port that speaks HTTP/1.1, a tcp:// or tls:// check, or an exec check"
+        case "intermediate-certificate":
+            return (
+                "serve the full chain (fullchain.pem), or set ca to the CA that signed the "
+                "certificate"
+            )
+        case "proxy-protocol":
+            return "set proxy-protocol = true"
+        case _:
+            assert_never(cause)
+
+
+def describe_detection_failure(name: str, seen: Iterable[DetectionResult]) -> str:
+    """Return a message that explains, server by server, why auto-detection failed for ``name``."""
+    by_host: dict[str, list[str]] = {}
+    for one in seen:
+        by_host.setdefault(one.host, []).append(str(one))
+    rows = [f"{host}: {', '.join(texts)}" for host, texts in by_host.items()]
+    more = (
+        [f"and {len(rows) - _FAILURES_SHOWN_MAX} more"] if len(rows) > _FAILURES_SHOWN_MAX else []
+    )
+    return (
+        f"cannot auto-detect a health check for {name}, because no server returns a usable HTTP "
+        "response "
+        f"({'; '.join([*rows[:_FAILURES_SHOWN_MAX], *more])})"
+    )
+
+
+def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
+    """Return advice for the operator when auto-detection has failed with these results."""
+    seen = tuple(seen)
+    for one in seen:
+        if one.cause is not None:
+            return cause_advice(one.cause)
+    kinds = {one.problem.kind for one in seen if one.problem is not None}
+    statuses = {one.status or (one.problem.status if one.problem else 0) for one in seen}
+    if statuses & UNKNOWN_HERE:
+        return (
+            "if the servers do not know this host name, add it to their configuration or set "
+            "host-header; if they reject only this path, set path to a page that works"
+        )
+    if any(status >= 500 for status in statuses):
+        return "check the servers' logs: they return an HTTP error"
+    if "certificate-name" in kinds:
+        return (
+            "install a certificate for this name on the servers, or set server-name to a name in "
+            "their certificate"
+        )
+    if "certificate-expired" in kinds:
+        return "renew the servers' certificate"
+    if "certificate" in kinds:
+        return 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"'
+    if any(one.problem and one.problem.status for one in seen):
+        return "set path to a page that works, or set expect to the status code of a healthy server"
+    if any(one.is_unverifiable_response for one in seen):
+        return "no action is needed if a TCP check of the port is sufficient"
+    host = seen[0].host if seen else "192.0.2.1"
+    host = f"[{host}]" if ":" in host else host
+    wall = "make sure that no firewall blocks the agents; " if "timeout" in kinds else ""
+    return (
+        f"{wall}if this is not a website, replace the bare address with an endpoint URL such "
+        f"as smtp://{host}, tcp://{host}:PORT or ping://{host}"
+    )

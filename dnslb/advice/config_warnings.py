@@ -1,0 +1,63 @@
+"""Warnings about configurations that are valid but almost certainly unintended."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator
+from typing import NamedTuple
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, LoadBalancer
+
+LOCAL_ONLY_ADDRESSES = frozenset({"127.0.0.1", "127.0.1.1", "::1", "0.0.0.0", "::"})
+"""Addresses at which no other machine can reach this one. Debian maps the host name to 127.0.1.1.
+
+Any other loopback address is assumed to be published on purpose.
+"""
+
+
+class ConfigWarning(NamedTuple):
+    """A warning about the configuration, with advice on how to fix it."""
+
+    kind: Kind
+    """The kind of the alert in the status."""
+    sentence: str
+    mend: str
+    """What to configure instead."""
+
+
+def find_config_warnings(
+    lb: LoadBalancer, addresses: Iterable[str], names: Container[str]
+) -> Iterator[ConfigWarning]:
+    """Yield the configuration warnings for one load balancer.
+
+    ``addresses`` are the addresses that it will publish; ``names`` are the names of all load
+    balancers.
+    """
+    if address := next((one for one in addresses if one in LOCAL_ONLY_ADDRESSES), None):
+        yield ConfigWarning(
+            Kind.LOOPBACK_PUBLISHED,
+            f"{lb.name} is configured to publish {address}, which clients cannot reach",
+            'write each endpoint as { monitor = "URL", address = "PUBLIC_IP" }',
+        )
+    lacking = (
+        one.address for one in lb.endpoints if lb.lacks_role_check(one.address, one.priority)
+    )
+    if lb.role is not None and (unchecked := list(dict.fromkeys(lacking))):
+        more = f" and {len(unchecked) - 1} more" if unchecked[1:] else ""
+        yield ConfigWarning(
+            Kind.ROLE_UNCHECKED,
+            f'{lb.name} requires role = "{lb.role}", but no check verifies the role of '
+            f"{unchecked[0]}{more}. Such an address is withdrawn if its check fails, but never "
+            "added to DNS",
+            "give each address a redis:// check, or remove role",
+        )
+    for source in lb.sources:
+        place = source.place.removesuffix(".")
+        published = [one.address for one in source.patterns if one.address != ANY_ADDRESS]
+        if place in names and published:
+            yield ConfigWarning(
+                Kind.CIRCULAR_CHECK,
+                f"the health check of {published[0]} for {lb.name} may reach the wrong server, "
+                f"because it connects to {place}, whose DNS records dnslb itself changes",
+                f"set monitor to the server's own address instead of {place}",
+            )

@@ -1,0 +1,32 @@
+"""Detects a long TTL that the user did not configure, which delays every failover."""
+
+from __future__ import annotations
+
+from dnslb.advice.config_warnings import ConfigWarning
+from dnslb.api.alert_kinds import Kind
+from dnslb.model.balancers.loadbalancer import Policy
+
+LONG_TTL = Kind.LONG_TTL
+"""The kind of the alert about a long TTL."""
+TTL_S_MAX = 300
+"""The longest TTL, in seconds, that raises no alert."""
+
+
+def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> ConfigWarning | None:
+    """Describe the long TTL of a name's address records, or return None if it needs no alert.
+
+    ``ttl`` is the TTL in DNS. A TTL that a write is about to lower is not reported.
+    """
+    if ttl <= TTL_S_MAX or (not policy.keeps_ttl and ttl <= policy.ttl):
+        return None
+    effect = f"{name} has a TTL of {ttl} s, so a failover can take that long to reach clients"
+    if ttl <= provider_ttl_min:
+        sentence = f"{effect}; the provider allows no lower TTL"
+        return ConfigWarning(LONG_TTL, sentence, f"to accept this, set ttl = {ttl} for this name")
+    if not policy.keeps_ttl:
+        return None
+    step = (
+        f"to lower it, set ttl = {max(Policy().ttl, provider_ttl_min)} for this name, or at the "
+        "top of the configuration file for all names"
+    )
+    return ConfigWarning(LONG_TTL, effect, step)

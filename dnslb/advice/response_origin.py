@@ -1,0 +1,107 @@
+"""Describes HTTP checks that pass without reaching the application, and how to fix them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from dnslb.model.balancers.auto_checks import is_options_check, is_page_check
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.response_origin import OriginNote
+from dnslb.net.http.cache_busting import has_unique_query, with_unique_query
+
+_ORIGIN_TEXTS: Mapping[OriginNote, str] = {
+    "cache": "comes from a cache, which can hide a failed application",
+    "stale": "is a stale copy from a cache, so the application may be down",
+    "file": "is a static file, so only the web server is checked",
+    "became-file": "has changed to a static file, so the application may be down",
+    "proxy": "comes from the web server itself, so no application is checked",
+}
+LOGIN_ADVICE = (
+    "set user and password (without HTTPS, also write the endpoints as http:// URLs), or check a "
+    "path that is exempt from the login"
+)
+
+
+def describe_origin(note: OriginNote, endpoints: str, status: int = 0) -> str:
+    """Return a sentence that says what produced the HTTP response of ``endpoints``, such as a
+    cache.
+    """
+    return f"the {f'{status} ' if status else ''}response of {endpoints} {_ORIGIN_TEXTS[note]}"
+
+
+def origin_advice(note: OriginNote, monitors: Collection[Monitor], status: int = 0) -> str:
+    """Return how to make ``monitors`` reach the application, beyond what they already do."""
+    is_auto_detected = all(map(is_page_check, monitors))
+    paths = [one.path or "/" for one in monitors if not is_options_check(one)]
+    if note in ("cache", "stale"):
+        if not is_auto_detected or not paths or any(map(has_unique_query, paths)):
+            return "exclude the checked path from caching, or check a path that is not cached"
+        unique = f'set path = "{with_unique_query(paths[0])}" to add a cache-busting query string'
+        if any(map(is_options_check, monitors)):
+            return f"{unique} (OPTIONS requests are cached too)"
+        return (
+            'set options-path = "/" to also send an OPTIONS request, which most caches forward; '
+            f"alternatively, {unique}"
+        )
+    login = "correct the check's credentials" if any(map(_logs_in, monitors)) else LOGIN_ADVICE
+    if status == 401:
+        return login
+    advice = "unless the site is static, check a path that the application answers"
+    if is_auto_detected and set(paths) <= {"/"}:
+        advice = (
+            'unless the site is static, set path to a page of the application, such as "/health"'
+        )
+    # Agents do not report the status, so the response may be a 401.
+    return f"{advice}; behind a login, {login}" if note == "proxy" and not status else advice
+
+
+def _logs_in(monitor: Monitor) -> bool:
+    headers = monitor.http.headers if monitor.http else ()
+    return any(name.lower() == "authorization" for name, _ in headers)
+
+
+def checked_url(monitor: Monitor) -> str:
+    """Return the URL that a check requests, with the server's address if the URL has a name."""
+    if monitor.host_header is None:
+        return monitor.url
+    return f"{monitor.protocol}://{monitor.host_header}{monitor.path} at {monitor.host}"
+
+
+class PassingCheck(NamedTuple):
+    """An HTTP check that passes, and what is known about the origin of its response."""
+
+    address: str
+    monitor: Monitor
+    note: OriginNote | None
+    status: int = 0
+    """The HTTP status code; 0 if unknown."""
+
+
+def unreached_applications(checks: Iterable[PassingCheck]) -> list[PassingCheck]:
+    """Return the passing checks whose responses evidently do not come from the application.
+
+    A check is left out if another check of the same address seems to reach the application.
+    """
+    checks = list(checks)
+    reached = {one.address for one in checks if one.note is None}
+    return [one for one in checks if one.address not in reached]
+
+
+def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNote, str]]:
+    """Group the checks by what produced their responses, such as a cache, and yield one message per
+    group.
+
+    Each message names the checks and says how to make them reach the application.
+    """
+    groups: dict[tuple[OriginNote, int, bool], dict[Monitor, None]] = {}
+    for one in checks:
+        if one.note is not None:
+            key = one.note, one.status, is_page_check(one.monitor)
+            groups.setdefault(key, {})[one.monitor] = None
+    for (note, status, _), monitors in groups.items():
+        first, *rest = dict.fromkeys(map(checked_url, monitors))
+        urls = f"{first} (and {len(rest)} other URL{'s' * (len(rest) > 1)})" if rest else first
+        related = [one for key, some in groups.items() if key[0] == note for one in some]
+        related = [one for one in related if one in monitors or is_options_check(one)]
+        yield note, f"{describe_origin(note, urls, status)}; {origin_advice(note, related, status)}"

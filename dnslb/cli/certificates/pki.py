@@ -1,0 +1,136 @@
+"""``dnslb pki init`` and ``dnslb pki issue``: create a CA, and issue certificates with roles.
+
+Both work offline and need no configuration.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from dnslb.cli.certificates.ca import (
+    CertificateAuthority,
+    CertificateFiles,
+    CertificateRequest,
+    create_ca,
+)
+from dnslb.cli.framework.arguments import Arguments, parse_arguments
+from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS
+from dnslb.cli.framework.help_pages import PKI_INIT, PKI_ISSUE
+from dnslb.cli.framework.options import (
+    DEFAULT_PKI_DIRECTORY,
+    HOSTS,
+    PKI_DIRECTORY,
+    ROLE,
+    VALID_DAYS,
+)
+from dnslb.config.syntax.errors import describe_found, typo_hint
+from dnslb.config.syntax.flag_types import NAME, Flag
+from dnslb.config.syntax.value_parsing import is_world_readable, world_readable_warning
+from dnslb.errors import DnslbError
+from dnslb.net.clock import wall_s
+
+_HOSTS_MAX = 64
+OPTIONS = (ROLE, HOSTS, PKI_DIRECTORY, VALID_DAYS)
+USAGE = {"init": PKI_INIT.usage, "issue": PKI_ISSUE.usage}
+
+
+def run(argv: Sequence[str]) -> int:
+    """Run ``dnslb pki init`` or ``dnslb pki issue``, and return 0.
+
+    Raises `DnslbError` on failure.
+    """
+    verbs: dict[str, Callable[[Arguments], None]] = {"init": _init, "issue": _issue}
+    verb = argv[0] if argv else ""
+    if verb not in verbs:
+        raise DnslbError(
+            "'dnslb pki' needs the subcommand init or "
+            f"issue{f', not {verb[:80]!r}' if verb else ''}{typo_hint(verb, verbs)}"
+        )
+    given = parse_arguments(argv[1:], OPTIONS, USAGE[verb], of_daemon=False, takes_empty=True)
+    given.reject_repeated_options()
+    verbs[verb](given)
+    return 0
+
+
+def _init(given: Arguments) -> None:
+    if given.words:
+        raise DnslbError(
+            f"pki init takes no name, {describe_found(given.words[0])}\nusage: {USAGE['init']}"
+        )
+    of_others: tuple[Flag[Any], ...] = (HOSTS, ROLE)
+    for option in of_others:
+        if given[option]:
+            raise DnslbError(f"pki init does not take --{option.name}\nusage: {USAGE['init']}")
+    directory = given[PKI_DIRECTORY]
+    files = create_ca(directory, given[VALID_DAYS] or CA_DAYS, wall_s())
+    print(f"Created {files.cert}. Every member, agent and dnslbctl user needs a copy.")
+    print(f"Keep {files.key} private: anyone who has it can issue member certificates.")
+    print(f"This CA is valid until {files.ends:%Y-%m-%d}. Next, for each instance:")
+    where = "" if directory == DEFAULT_PKI_DIRECTORY else f" --dir {directory}"
+    print(f"  dnslb pki issue INSTANCE-ID --role member --host HOST{where}")
+
+
+def _issue(given: Arguments) -> None:
+    request = _build_request(given, given.single_positional("name", USAGE["issue"]))
+    directory = given[PKI_DIRECTORY]
+    authority = CertificateAuthority(directory, wall_s())
+    if is_world_readable(directory / "ca.key"):
+        print(f"dnslb: warning: {world_readable_warning(directory / 'ca.key')}", file=sys.stderr)
+    files = authority.issue_to_files(request)
+    print("\n".join(_next_steps(request, files, directory / "ca.crt")))
+
+
+def _build_request(given: Arguments, name: str) -> CertificateRequest:
+    role = given[ROLE]
+    if role is None:
+        raise DnslbError(f"--role is missing: expected {ROLE.kind.expected}")
+    try:
+        NAME.read(name)
+    except ValueError:
+        raise DnslbError(
+            f"invalid name: expected {NAME.expected}, {describe_found(name)}"
+        ) from None
+    if name.lower() == "ca":
+        raise DnslbError(f"the name {name!r} is reserved for the CA's own files; choose another")
+    hosts = tuple(host.rstrip(".") for host in given[HOSTS])
+    if len(hosts) > _HOSTS_MAX:
+        raise DnslbError(f"--host is given {len(hosts)} times; the limit is {_HOSTS_MAX}")
+    if role == "member" and not hosts:
+        raise DnslbError(
+            "a member needs --host for each name or address that others use to reach it. "
+            "Include the host names used in its --raft-address and in the agents' --upstream"
+        )
+    if role != "member" and hosts:
+        raise DnslbError(f"--host is only for members; omit it for a certificate with role {role}")
+    return CertificateRequest(name, role, hosts, given[VALID_DAYS])
+
+
+def _next_steps(request: CertificateRequest, files: CertificateFiles, ca: Path) -> list[str]:
+    lines = [f"Created {files.cert} and {files.key} for {request.role} {request.name}"]
+    lines[0] += f" at {', '.join(request.hosts)}" if request.hosts else ""
+    lines[0] += f", valid until {files.ends:%Y-%m-%d}."
+    lines.append(
+        f"Copy both files and {ca} to the host that will use them. Keep the key private (mode "
+        "0600). Usage:"
+    )
+
+    def flags(prefix: str) -> str:
+        return f"{prefix}ca {ca} {prefix}crt {files.cert} {prefix}key {files.key}"
+
+    if request.role == "member":
+        lines.append(
+            f"  between members:     dnslb --instance-id {request.name} {flags('--raft-')}"
+        )
+        lines.append(
+            f"  for agents' reports: dnslb --healthd-listen HOST:PORT {flags('--healthd-')}"
+        )
+    elif request.role == "agent":
+        lines.append(
+            f"  dnslb agent --name {request.name} --upstream https://HOST:PORT {flags('--')}"
+        )
+    else:
+        lines.append(f"  dnslbctl --leader multi:///HOST:PORT,HOST:PORT {flags('--')} status")
+    return lines

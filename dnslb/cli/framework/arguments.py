@@ -1,0 +1,111 @@
+"""Parses a command's arguments into positionals, its own options and daemon flags."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from dnslb.config.config import FLAGS_BY_NAME
+from dnslb.config.syntax.arguments import format_flag, scan_arguments, unknown_flag_error
+from dnslb.config.syntax.errors import (
+    COMMAND_LINE,
+    ConfigProblems,
+    FromFlag,
+    Problem,
+    ProblemCollector,
+    describe_found,
+)
+from dnslb.config.syntax.flag_types import Flag
+from dnslb.config.syntax.raw_and_parsed_values import RawValue, SettingValues, read_value
+from dnslb.errors import DnslbError
+
+T = TypeVar("T")
+Options = Iterable[Flag[Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class Arguments:
+    """The parsed arguments of a command. ``arguments[OPTION]`` is an option's value or default."""
+
+    words: tuple[str, ...]
+    """The positional arguments."""
+    flags: tuple[str, ...]
+    """The daemon's flags as they were typed, to pass on to `load_config`."""
+    _values: SettingValues
+    _times: Mapping[str, int]
+    """How often each single-valued option was given, by name."""
+    _unknown: tuple[Problem, ...]
+
+    def __getitem__(self, option: Flag[T]) -> T:
+        return self._values[option]
+
+    def reject_unknown_flags(self) -> None:
+        """Raise `ConfigProblems` for the unknown flags that `parse_arguments` was told not to
+        report.
+        """
+        if self._unknown:
+            raise ConfigProblems(self._unknown)
+
+    def reject_repeated_options(self) -> None:
+        """Raise `DnslbError` if a single-valued option was given more than once.
+
+        Commands that write files call this instead of silently using one of the values.
+        """
+        for name, times in self._times.items():
+            if times > 1:
+                raise DnslbError(f"{format_flag(name)} is given {times} times; give it only once")
+
+    def single_positional(self, what: str, usage: str) -> str:
+        """Return the only positional argument. Raises `DnslbError` if there is not exactly one."""
+        if len(self.words) != 1:
+            extra = describe_found(self.words[1]) if self.words else "found nothing"
+            raise DnslbError(f"expected one {what}, {extra}\nusage: {usage}")
+        return self.words[0]
+
+
+def parse_arguments(
+    argv: Sequence[str],
+    options: Options,
+    usage: str,
+    *,
+    of_daemon: bool = True,
+    leaves_mistakes: bool = False,
+    takes_empty: bool = False,
+) -> Arguments:
+    """Parse the arguments of a command that has these ``options``.
+
+    - ``of_daemon``: also accept the daemon's flags.
+    - ``leaves_mistakes``: do not reject unexpected arguments here. Positional arguments are passed
+      on with the daemon's flags for `load_config` to report, and unknown flags are left to
+      `Arguments.reject_unknown_flags`.
+    - ``takes_empty``: let ``--option=`` select the default, for compatibility.
+
+    Raises `DnslbError` for invalid arguments.
+    """
+    own = {option.name: option for option in options}
+    known = {**FLAGS_BY_NAME, **own} if of_daemon else own
+    words, flags = list[str](), list[str]()
+    unknown: list[Problem] = []
+    texts: dict[str, list[str]] = {}
+    for argument in scan_arguments(argv, known):
+        if argument.name in own:
+            if argument.value == "" and takes_empty:
+                continue
+            if not argument.value:
+                raise DnslbError(f"{argument.written_name} needs a value\nusage: {usage}")
+            texts.setdefault(argument.name, []).append(argument.value)
+        elif argument.flag is not None or (leaves_mistakes and not argument.name):
+            flags += argument.written
+        elif not argument.name:
+            words += argument.written
+        elif leaves_mistakes:
+            unknown.append(Problem(COMMAND_LINE, unknown_flag_error(argument, known)))
+        else:
+            raise DnslbError(unknown_flag_error(argument, known, f"\nusage: {usage}"))
+    values, findings = SettingValues(), ProblemCollector()
+    for name, given in texts.items():
+        read_value(own[name], RawValue(tuple(given), FromFlag(name)), values, {}, findings)
+    findings.raise_if_fatal()
+    times = {name: len(given) for name, given in texts.items() if own[name].kind.split is None}
+    return Arguments(tuple(words), tuple(flags), values, times, tuple(unknown))

@@ -1,0 +1,117 @@
+"""Finds and renders the help for a command line: the overview, or the page of one command."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dnslb.agent.options import HELP_PAGE as AGENT
+from dnslb.cli.framework import help_pages as pages
+from dnslb.config.help_page_format import DAEMON_FLAGS_NOTE, HelpPage, two_columns
+from dnslb.config.reference import help_lines
+from dnslb.config.syntax.arguments import scan_arguments
+
+SUMMARY = "DNS failover controller that keeps only healthy endpoints in DNS"
+PAGES = {
+    page.name: page
+    for page in (
+        pages.RUN,
+        pages.INIT,
+        pages.CHECK,
+        pages.CHECK_PROVIDER,
+        pages.PLAN,
+        pages.SIMULATE,
+        pages.REPLAY,
+        pages.DEMO,
+        AGENT,
+        pages.CLUSTER,
+        pages.CLUSTER_NEW,
+        pages.CLUSTER_JOIN,
+        pages.CLUSTER_ADD,
+        pages.CLUSTER_RENEW,
+        pages.CLUSTER_MOVE,
+        pages.CLUSTER_REMOVE,
+        pages.PKI,
+        pages.PKI_INIT,
+        pages.PKI_ISSUE,
+        pages.ADOPT,
+        pages.FENCE_RESET,
+        pages.NOTIFY_TEST,
+        pages.CONFIG_CONVERT,
+        pages.RAFT_RECOVER,
+        pages.COMPLETION,
+    )
+}
+"""All help pages by command name, in the order in which they are listed."""
+
+
+def subcommands(command: str) -> dict[str, HelpPage]:
+    """Return the pages below a command, by the name of the subcommand."""
+    prefix = f"{command} "
+    return {
+        name.removeprefix(prefix): one for name, one in PAGES.items() if name.startswith(prefix)
+    }
+
+
+def top_level_pages() -> list[HelpPage]:
+    """Return one help page for each top-level command.
+
+    A command that has only one subcommand is represented by the page of that subcommand.
+    """
+    return [one for name, one in PAGES.items() if " " not in name or name.split()[0] not in PAGES]
+
+
+def find_page(argv: Sequence[str]) -> tuple[HelpPage | None, list[str]]:
+    """Return the page of the command that ``argv`` starts with, and the remaining arguments."""
+    command, *rest = argv or [""]
+    if command.startswith("-"):
+        return pages.RUN, list(argv)
+    below = subcommands(command)
+    if rest and rest[0] in below:
+        return below[rest[0]], rest[1:]
+    return PAGES.get(command) or next(iter(below.values()), None), rest
+
+
+def requested_help(argv: Sequence[str]) -> str | None:
+    """Return the help text that a command line asks for, or None if it asks for none."""
+    if argv[0] in ("help", "-h", "-help", "--help"):
+        page, _ = find_page([word for word in argv[1:] if not word.startswith("-")])
+        return overview() if page is None else render(page)
+    page, rest = find_page(argv)
+    if page is None:
+        return None
+    if page is pages.RUN:
+        # Parse the flags instead of searching for "-h", which could be a flag's value, such as a
+        # password.
+        has_flag = any(one.name in ("h", "help") for one in scan_arguments(rest, page.flags))
+    else:
+        has_flag = any(word in ("-h", "-help", "--help") for word in rest)
+    # A "help" after a subcommand that takes names is not a request for help: it may be the name of
+    # a certificate, host or zone.
+    has_word = argv[1:2] == ["help"] or (rest[:1] == ["help"] and page.positionals != "names")
+    return render(page) if has_flag or (has_word and not argv[0].startswith("-")) else None
+
+
+def overview() -> str:
+    """Return the text of ``dnslb --help``, which fits a 24-line terminal."""
+    return "\n".join(
+        [
+            "usage: dnslb COMMAND [OPTIONS]",
+            f"A {SUMMARY}.",
+            "",
+            *two_columns([(page.name, page.summary) for page in top_level_pages()]),
+            "",
+            "'dnslb COMMAND --help' shows options and examples, 'dnslb run --help' all",
+            "settings, and 'dnslb --version' the version. To inspect or control a running",
+            "daemon, use dnslbctl.",
+        ]
+    )
+
+
+def render(page: HelpPage) -> str:
+    """Return the help of a command, including its subcommands or the daemon's flags."""
+    if page is pages.RUN:
+        return page.render(help_lines())
+    listing = ["", DAEMON_FLAGS_NOTE] if page.takes_daemon_flags and page is not pages.INIT else []
+    if rows := [(one.name, one.summary) for one in subcommands(page.name).values()]:
+        listing += ["", "Subcommands (each has its own --help):", *two_columns(rows)]
+    return page.render(listing)

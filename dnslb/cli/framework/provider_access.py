@@ -1,0 +1,123 @@
+"""Helpers for commands that call the DNS provider directly, whether or not a daemon is running.
+
+Such commands read the daemon's configuration, but never open its state directory or sockets.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import TypeVar
+
+import trio
+
+from dnslb.cli.framework.async_runner import run_async
+from dnslb.config.config import Config
+from dnslb.config.load import load_config
+from dnslb.daemon import factory
+from dnslb.daemon.observe.logs import set_up_logging
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
+from dnslb.errors import DnslbError
+from dnslb.model.names import qualify_name
+from dnslb.net.clock import Clock
+
+T = TypeVar("T")
+CLOSE_S_MAX = 2.0
+
+
+def load_required_config(arguments: Sequence[str], environ: Mapping[str, str]) -> Config:
+    """Load the configuration like `load_config`, but raise `DnslbError` if none was specified."""
+    if not (arguments or environ.get("CFG") or environ.get("ELECTION")):
+        raise DnslbError(
+            "--config FILE is required: give the path of the daemon's configuration file"
+        )
+    return load_config(arguments, environ)
+
+
+def load_command_config(
+    arguments: Sequence[str], environ: Mapping[str, str] | None = None
+) -> Config:
+    """Load the daemon's configuration, and silence logging unless --debug or --dump-http is set.
+
+    Raises `DnslbError` if the configuration is missing or invalid.
+    """
+    config = load_required_config(arguments, os.environ if environ is None else environ)
+    if config.debug or config.dump_http:
+        set_up_logging(debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
+    else:
+        # Commands print their own results, so log lines would only repeat them.
+        logging.getLogger("dnslb").setLevel(logging.CRITICAL)
+    return config
+
+
+def provider_configs(config: Config) -> tuple[Config, ...]:
+    """Return one configuration per provider. Raises `DnslbError` if no provider is configured."""
+    if not config.provider_configs:
+        raise DnslbError("this command needs a DNS provider, but none is configured")
+    return config.provider_configs
+
+
+def provider_configs_for(config: Config, name: str) -> list[Config]:
+    """Return the configuration of each provider that hosts this zone or name.
+
+    Raises `DnslbError` if there is none.
+    """
+    provider_configs(config)
+    if not (found := config.providers_for(name)):
+        raise DnslbError(f"no provider has a zone for {name} (configured: {config.provider_text})")
+    return found
+
+
+def sole_provider_config_for(config: Config, name: str) -> Config:
+    """Return the configuration of the one provider that hosts this zone or name.
+
+    Raises `DnslbError` if there is none, or more than one.
+    """
+    found = provider_configs_for(config, name)
+    if len(found) > 1:
+        names = ", ".join(qualify_name(name, one.provider_name) for one in found)
+        raise DnslbError(f"several providers host {name}; specify one of: {names}")
+    return found[0]
+
+
+def with_provider(
+    config: Config, work: Callable[[ProviderBundle, Clock], Awaitable[T]], *, limit_s: float
+) -> T:
+    """Open the single provider of ``config``, run ``work`` with it, and close it.
+
+    Raises `DnslbError` if the work fails or takes longer than ``limit_s``.
+    """
+
+    async def run() -> T:
+        clock = Clock()
+        publication = factory.make_provider_bundle(config, clock, beside=True)
+        try:
+            with trio.fail_after(limit_s):
+                return await work(publication, clock)
+        except trio.TooSlowError:
+            raise DnslbError(
+                f"provider {config.provider_text} took longer than {limit_s:g} s"
+            ) from None
+        finally:
+            with trio.move_on_after(CLOSE_S_MAX, shield=True):
+                await publication.aclose()
+
+    return run_async(run)
+
+
+def prompt_operator(question: str, instead: str) -> str:
+    """Prompt the operator, and return the line typed.
+
+    Without a terminal, raises a `DnslbError` that suggests the option ``instead``.
+    """
+    if not sys.stdin.isatty():
+        raise DnslbError(
+            f"cannot ask for confirmation without a terminal: use {instead}; nothing was changed"
+        )
+    try:
+        return input(f"{question}: ").strip()
+    except (EOFError, KeyboardInterrupt):
+        print()
+        raise DnslbError("aborted; nothing was changed") from None

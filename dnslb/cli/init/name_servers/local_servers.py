@@ -1,0 +1,187 @@
+"""Finds the name servers on this machine, and the zones that they serve."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+from dnslb.cli.init.name_servers.local_zone_model import NO_CHROOT, ConfigPermissionError, LocalZone
+from dnslb.cli.init.name_servers.named_conf import named_zones
+from dnslb.cli.init.name_servers.nsd_knot_conf import KNOT_CONF, NSD_CONF, knot_zones, nsd_zones
+from dnslb.cli.init.name_servers.powerdns_conf import (
+    CONFIG_DIRECTORIES,
+    PowerDnsSettings,
+    read_powerdns,
+)
+from dnslb.errors import DnslbError
+from dnslb.model.names import longest_zone
+
+
+class NameServerProgram(NamedTuple):
+    """A supported name server program, and how to find and read its configuration."""
+
+    name: str
+    title: str
+    places: tuple[str, ...]
+    """The default paths of its configuration file, the most common first."""
+    flags: tuple[str, ...]
+    """The command-line flags that select another configuration."""
+    read: Callable[[Path], Iterator[LocalZone]]
+    letters_with_value: str = ""
+    """The letters of its short options that take a value."""
+
+
+class _Installation(NamedTuple):
+    """The location of a name server's configuration. ``path`` is relative to ``chroot``."""
+
+    program: NameServerProgram
+    path: Path
+    chroot: Path = NO_CHROOT
+
+
+def _pdns_zones(path: Path) -> Iterator[LocalZone]:
+    yield from read_powerdns(path).files
+
+
+PROGRAMS = (
+    NameServerProgram(
+        "named",
+        "named",
+        ("/etc/bind/named.conf", "/etc/named.conf"),
+        ("-c",),
+        named_zones,
+        "AcdDELMmnNpStTUuxX",
+    ),
+    NameServerProgram("nsd", "NSD", (NSD_CONF,), ("-c",), nsd_zones, "acfiIlNnPpstuV"),
+    NameServerProgram("knotd", "Knot", (KNOT_CONF,), ("-c", "--config"), knot_zones, "cCms"),
+    NameServerProgram(
+        "pdns_server",
+        "PowerDNS",
+        tuple(f"{one}/pdns.conf" for one in CONFIG_DIRECTORIES),
+        ("--config-dir",),
+        _pdns_zones,
+    ),
+)
+
+
+@dataclass(slots=True)
+class LocalNameServers:
+    """What was discovered about the name servers on this machine."""
+
+    zones: list[LocalZone] = field(default_factory=list)
+    databases: list[PowerDnsSettings] = field(default_factory=list)
+    """PowerDNS servers whose zones are in a database, and so cannot be listed from files."""
+    troubles: list[str] = field(default_factory=list)
+    """Error messages for configurations that could not be read."""
+    is_serving: bool = False
+    """Whether any name server is running."""
+
+    def zones_for(self, name: str) -> list[LocalZone]:
+        """Return the closest zone that contains ``name``, once for each local name server that has
+        it.
+
+        Secondary copies of the zone are returned only if no local server is its primary.
+        """
+        zone = longest_zone(name, {one.zone for one in self.zones})
+        found = [one for one in self.zones if one.zone == zone]
+        return [one for one in found if not one.copied_from] or found
+
+
+def discover_local_servers(proc: Path = Path("/proc"), root: Path = Path("/")) -> LocalNameServers:
+    """Discover the zones of the running name servers or, if none runs, of the installed ones."""
+    running = list(_running_installations(proc))
+    machine = _read_installations(running)
+    machine.is_serving = bool(running)
+    if not running:
+        installed = []
+        for program in PROGRAMS:
+            places = (root / place.removeprefix("/") for place in program.places)
+            installed += [_Installation(program, one) for one in places if os.path.exists(one)][:1]
+        machine = _read_installations(installed)
+    return machine
+
+
+def _read_installations(found: list[_Installation]) -> LocalNameServers:
+    machine = LocalNameServers()
+    for program, path, chroot in dict.fromkeys(found):
+        try:
+            zones = program.read(path) if chroot == NO_CHROOT else named_zones(path, chroot)
+            # Use either all zones of a file or none. Zones that were parsed before an error may
+            # lack their TSIG keys.
+            machine.zones += list(zones)
+            if program.name == "pdns_server" and (pdns := read_powerdns(path)).has_database:
+                machine.databases.append(pdns)
+        except ConfigPermissionError as error:
+            # Show the full path of dnslb, since it may not be on root's PATH.
+            machine.troubles.append(f"{error}: run sudo {sys.argv[0]} init")
+        except DnslbError as error:
+            machine.troubles.append(str(error))
+    return machine
+
+
+def _running_installations(proc: Path) -> Iterator[_Installation]:
+    """Yield the configuration of each name server that runs in our network namespace."""
+    ours = _network_namespace(proc / "self")
+    for entry in sorted(proc.glob("[0-9]*"), key=lambda one: int(one.name)):
+        try:
+            words = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
+        except OSError:
+            continue  # the process has exited
+        program = next((one for one in PROGRAMS if Path(words[0]).name == one.name), None)
+        if program is None or _network_namespace(entry) not in (None, ours):
+            continue
+        if (found := _installation(program, words[1:], entry)) is not None:
+            yield found
+
+
+def _network_namespace(process: Path) -> str | None:
+    """Return the id of a process's network namespace, or None if this user may not read it."""
+    try:
+        return os.readlink(process / "ns" / "net")
+    except OSError:
+        return None
+
+
+def _installation(
+    program: NameServerProgram, words: list[str], process: Path
+) -> _Installation | None:
+    """Find the configuration of a running server from its arguments."""
+    options = dict(_options(words, program.letters_with_value))
+    # Apply the chroot (-t) only for named. NSD has -t too, but the paths in its configuration
+    # already include the chroot.
+    chroot = Path(options.get("-t") or "/") if program.name == "named" else NO_CHROOT
+    if not chroot.is_absolute():
+        # A relative chroot path depends on the server's former working directory, so read its root
+        # directory from /proc instead.
+        chroot = Path(os.path.realpath(process / "root"))
+    for flag in program.flags:
+        if flag in options:
+            path = Path(options[flag])
+            return _Installation(
+                program, path / "pdns.conf" if flag == "--config-dir" else path, chroot
+            )
+    places = [Path(one) for one in program.places]
+    found = [one for one in places if os.path.lexists(chroot / one.relative_to("/"))]
+    # This user may not be allowed to look into the chroot. Fall back to the default path, so that
+    # the attempt to read it reports the permission error.
+    found += places if chroot != NO_CHROOT else []
+    return _Installation(program, found[0], chroot) if found else None
+
+
+def _options(words: list[str], letters_with_value: str) -> Iterator[tuple[str, str]]:
+    """Yield options with their values as getopt reads them: ``-c F``, ``-cF`` or ``-fc F``."""
+    rest = list(words)
+    while rest:
+        word = rest.pop(0)
+        if word.startswith("--"):
+            flag, equals, value = word.partition("=")
+            yield flag, value if equals else "".join(rest[:1])
+        elif word.startswith("-"):
+            for at, letter in enumerate(word[1:], 2):
+                if letter in letters_with_value:
+                    yield f"-{letter}", word[at:] or (rest.pop(0) if rest else "")
+                    break

@@ -1,0 +1,269 @@
+"""Parses NSD and Knot configurations, which both consist of clauses with ``key: value`` lines."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from dnslb.cli.init.name_servers.local_zone_model import (
+    DNS_PORT,
+    LocalZone,
+    choose_query_address,
+    expand_include,
+    read_text,
+    to_port,
+)
+from dnslb.errors import DnslbError
+
+INCLUDES_DEEP_MAX = 10
+NSD_CONF, NSD_ZONES, NSD_LIST = "/etc/nsd/nsd.conf", "/etc/nsd", "/var/lib/nsd/zone.list"
+KNOT_CONF, KNOT_STORAGE, KNOT_FILE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
+"""The default paths in Debian's packages."""
+_NSD_CLAUSES = ("server", "verify", "key", "pattern", "zone", "tls-auth", "remote-control")
+_NSD_WORD = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s"]+)|(")""")
+_KNOT_WORD = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s,\[\]"]+)|(")""")
+_BLANKS_BEFORE_COLON = re.compile(r"^([ \t-]*+[\w-]++)[ \t]+:(?!\S)")
+_SINGLE_VALUE_KEYS = (
+    "domain",
+    "file",
+    "storage",
+    "name",
+    "zonefile",
+    "zonesdir",
+    "zonelistfile",
+    "port",
+)
+_LISTEN_KEYS = ("listen", "ip-address", "interface")
+_KNOT_FORMATTER = re.compile(r"%(?:([%s])|c\[(\d{1,3})(?:-(\d{1,3}))?\]|l\[(\d{1,3})\])")
+_KEYWORD = re.compile(r"([a-z][\w-]*):", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Clause:
+    """One section or list item of a configuration, such as a ``zone:`` clause."""
+
+    kind: str
+    file: Path
+    values: dict[str, list[str]] = field(default_factory=dict)
+    """All values given for each key, in order."""
+
+    def all(self, key: str) -> list[str]:
+        return self.values.get(key, [])
+
+    def value(self, key: str) -> str | None:
+        """Return the last value of ``key``, or None."""
+        return self.all(key)[-1] if self.all(key) else None
+
+
+def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Clause]:
+    """Yield the clauses of an NSD or Knot configuration and its includes.
+
+    ``by_name`` selects NSD's syntax, in which certain keywords start a new clause. In Knot's
+    syntax, any unindented keyword or a hyphen starts one. Raises `DnslbError` for syntax errors.
+    """
+    if depth > INCLUDES_DEEP_MAX:
+        raise DnslbError(f"{path} includes itself")
+    clause, kind, key, count = Clause("", path), "", "", 0
+    for place, word, is_bare, column in _words(path, by_name=by_name):
+        keyword = _KEYWORD.fullmatch(word) if is_bare else None
+        if word == "-" and is_bare and not by_name:
+            yield clause
+            clause, key = Clause(kind, path), ""
+        elif keyword is None and key == "include":
+            for file in expand_include(word, path.parent):
+                yield from read_clauses(file, by_name=by_name, depth=depth + 1)
+        elif keyword is None:
+            count += 1
+            _check_value(kind, key, word, count, place)
+            clause.values.setdefault(key, []).append("" if key == "secret" else word)
+        else:
+            key, count = keyword[1].lower(), 0
+            is_head = key in _NSD_CLAUSES if by_name else column == 0
+            if is_head and key != "include":
+                yield clause
+                clause, kind = Clause(key, path), key
+    yield clause
+
+
+def _words(path: Path, *, by_name: bool) -> Iterator[tuple[str, str, bool, int]]:
+    """Yield each word's file and line, its text, whether it is unquoted, and its column."""
+    for number, line in enumerate(read_text(path).split("\n"), 1):
+        text = line if by_name else _BLANKS_BEFORE_COLON.sub(r"\1:", line)
+        for found in (_NSD_WORD if by_name else _KNOT_WORD).finditer(text):
+            if found[4]:
+                raise DnslbError(f"{path}:{number}: a quotation mark is never closed")
+            if found.lastindex is not None:
+                yield f"{path}:{number}", found[found.lastindex], bool(found[3]), found.start()
+
+
+def _check_value(kind: str, key: str, word: str, count: int, place: str) -> None:
+    """Validate one value of a configuration key that ``dnslb init`` uses; raise `DnslbError` if
+    invalid.
+
+    ``word`` is the value, and ``count`` is its position among the key's values, starting at 1.
+    """
+    if (
+        kind in ("server", "zone", "template", "pattern")
+        and key in _SINGLE_VALUE_KEYS
+        and count > 1
+    ):
+        raise DnslbError(f"{place}: {key} takes one value; quote it if it contains spaces")
+    if kind == "server" and key == "port":
+        to_port(word, place)
+    if kind == "server" and key in _LISTEN_KEYS and "@" in word and not word.startswith("/"):
+        to_port(word.partition("@")[2], place)
+
+
+def nsd_zones(path: Path) -> Iterator[LocalZone]:
+    """Yield the zones in an NSD configuration.
+
+    Raises `DnslbError` if it is unreadable or invalid.
+    """
+    clauses = list(read_clauses(path, by_name=True))
+    patterns = {one.value("name"): one for one in clauses if one.kind == "pattern"}
+    server = _merge_clauses(clauses, "server")
+    directory = Path(server.value("zonesdir") or NSD_ZONES)
+    # nsd.conf(5) says that remote control is off by default, but since 4.0 it is on (see
+    # nsd-checkconf -o).
+    enabled = _merge_clauses(clauses, "remote-control").value("control-enable") or "yes"
+    is_controlled = enabled.lower() != "no"
+    control = "nsd-control" if str(path) == NSD_CONF else f"nsd-control -c {path}"
+    zones = [one for one in clauses if one.kind == "zone"]
+    listed = Path(server.value("zonelistfile") or NSD_LIST)
+    if not _is_missing(directory / listed):
+        # Zones added with nsd-control are listed as "add ZONE PATTERN".
+        for line in read_text(directory / listed).split("\n"):
+            match line.split():
+                case ["add", name, pattern]:
+                    values = {"name": [name], "include-pattern": [pattern]}
+                    zones.append(Clause("zone", path, values))
+    for zone in zones:
+        name = (zone.value("name") or "").lower().removesuffix(".")
+        if zone.value("name") is None:
+            raise DnslbError(f"{zone.file}: a zone has no name")
+        file = _inherited_values(zone, "zonefile", patterns)
+        yield LocalZone(
+            name,
+            "NSD",
+            _query_address(
+                server.all("ip-address") + server.all("interface"), server.value("port")
+            ),
+            directory / _expand_nsd_placeholders(file[-1], name) if file else None,
+            reload=f"{control} reload {{zone}}" if is_controlled else "systemctl reload nsd",
+            copied_from=tuple(
+                word.partition("@")[0]
+                for word in _inherited_values(zone, "request-xfr", patterns)
+                if word[:1].isdecimal() or ":" in word
+            ),
+        )
+
+
+def _is_missing(path: Path) -> bool:
+    """Return whether a file is known not to exist. Reading it reports any other problem."""
+    try:
+        path.stat()
+    except OSError as error:
+        return isinstance(error, FileNotFoundError | NotADirectoryError)
+    return False
+
+
+def _merge_clauses(clauses: list[Clause], kind: str) -> Clause:
+    """Merge all clauses of one kind, such as ``server``, into a single clause."""
+    joined = Clause(kind, Path())
+    for one in clauses:
+        if one.kind == kind:
+            for key, values in one.values.items():
+                joined.values.setdefault(key, []).extend(values)
+    return joined
+
+
+def _inherited_values(
+    clause: Clause, key: str, patterns: Mapping[str | None, Clause], depth: int = 0
+) -> list[str]:
+    """Return the values of ``key`` in a clause, or else in the NSD patterns that it includes."""
+    found = clause.all(key)
+    for name in () if found or depth > INCLUDES_DEEP_MAX else clause.all("include-pattern"):
+        if name in patterns:
+            found = _inherited_values(patterns[name], key, patterns, depth + 1) or found
+    return found
+
+
+def _expand_nsd_placeholders(file: str, zone: str) -> str:
+    """Expand the placeholders in the name of an NSD zone file (nsd.conf(5))."""
+    labels = zone.split(".")
+    for placeholder, number in (("%z", 1), ("%y", 2), ("%x", 3)):
+        file = file.replace(placeholder, labels[-number] if number <= len(labels) else ".")
+    for number in (1, 2, 3):
+        file = file.replace(f"%{number}", zone[number - 1 : number] or ".")
+    return file.replace("%s", zone)
+
+
+def knot_zones(path: Path) -> Iterator[LocalZone]:
+    """Yield the zones in a Knot configuration.
+
+    Raises `DnslbError` if it is unreadable or invalid.
+    """
+    clauses = list(read_clauses(path, by_name=False))
+    server = _merge_clauses(clauses, "server")
+    control = "knotc" if str(path) == KNOT_CONF else f"knotc -c {path}"
+    by_id = {(one.kind, one.value("id")): one for one in clauses if one.value("id")}
+    default = by_id.get(("template", "default"), Clause("template", path))
+    for zone in clauses:
+        if zone.kind != "zone" or not (name := zone.value("domain")):
+            continue
+        name = name.lower().removesuffix(".")
+        template = by_id.get(("template", zone.value("template")), default)
+        given = {**template.values, **zone.values}
+        acls = [by_id[key] for one in given.get("acl", ()) if (key := ("acl", one)) in by_id]
+        updates = [
+            acl
+            for acl in acls
+            if "update" in map(str.lower, acl.all("action"))
+            and (acl.value("deny") or "").lower() not in ("on", "true")
+        ]
+        keys = [key for acl in updates for key in acl.all("key")]
+        files = [by_id["key", key].file for key in keys if ("key", key) in by_id]
+        storage = given.get("storage", [KNOT_STORAGE])[-1]
+        file = given.get("file", [KNOT_FILE])[-1]
+        primaries = [by_id.get(("remote", one)) for one in given.get("master", ())]
+        yield LocalZone(
+            name,
+            "Knot",
+            _query_address(server.all("listen"), None),
+            Path(storage) / _expand_knot_formatters(file, name),
+            keys=tuple(dict.fromkeys(files)),
+            is_dynamic=bool(updates),
+            reload=f"{control} zone-reload {{zone}}",
+            copied_from=tuple(
+                address.partition("@")[0]
+                for one in primaries
+                if one
+                for address in one.all("address")
+            ),
+        )
+
+
+def _expand_knot_formatters(file: str, zone: str) -> str:
+    """Expand the formatters in the name of a zone file (knot.conf(5))."""
+
+    def expand(found: re.Match[str]) -> str:
+        simple, first, last, label = found.groups()
+        if simple:
+            return zone if simple == "s" else "%"
+        if label:
+            return "".join(zone.split(".")[::-1][int(label) : int(label) + 1])
+        return f"{zone}."[int(first) : int(last or first) + 1]
+
+    return _KNOT_FORMATTER.sub(expand, file)
+
+
+def _query_address(listens: list[str], port: str | None) -> tuple[str, int]:
+    """Return the address and port at which to query the name server.
+
+    ``listens`` has the server's listen addresses, each with or without ``@PORT``.
+    """
+    usual = int(port or 0) or DNS_PORT
+    parts = (one.partition("@") for one in listens if not one.startswith("/"))
+    return choose_query_address([(host, int(at or 0) or usual) for host, _, at in parts], usual)

@@ -1,0 +1,132 @@
+"""Parses pdns.conf to find PowerDNS's zone files, or its database backend and how to update it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from ipaddress import ip_address
+from pathlib import Path
+
+from dnslb.cli.init.name_servers.local_zone_model import (
+    DNS_PORT,
+    LocalZone,
+    choose_query_address,
+    expand_include,
+    read_text,
+    to_port,
+)
+from dnslb.cli.init.name_servers.named_conf import named_zones
+
+CONFIG_DIRECTORIES = ("/etc/powerdns", "/etc/pdns")
+"""The configuration directories of the Debian and Fedora packages."""
+DEFAULT_API = ("127.0.0.1", 8081)
+_WITH_PORT = re.compile(r"\[(.*)\](?::(.*))?|([^:]*):([^:]*)")
+_COMMENT = re.compile(r"(?<!\S)#.*")
+
+
+@dataclass(frozen=True, slots=True)
+class PowerDnsSettings:
+    """The settings of a local PowerDNS server that matter to ``dnslb init``."""
+
+    address: tuple[str, int]
+    files: tuple[LocalZone, ...]
+    """The zones of the ``bind`` backend."""
+    has_database: bool
+    """Whether another backend is configured, which may serve more zones."""
+    takes_updates: bool
+    has_api: bool
+    api_address: tuple[str, int] | None
+    """The loopback address of the API, even if it is disabled; None if it does not listen on
+    loopback.
+    """
+
+
+def read_powerdns(path: Path) -> PowerDnsSettings:
+    """Parse pdns.conf and its includes. Raises `DnslbError` if they are unreadable or invalid."""
+    settings = _read(path)
+    directory = settings.get("include-dir")
+    for file in expand_include("*.conf", Path(directory)) if directory else ():
+        settings = _read(file, settings)
+    backends = {one.partition(":")[0] for one in _words(settings.get("launch", ""))}
+    port = to_port(settings.get("local-port") or str(DNS_PORT), str(path))
+    address = choose_query_address(
+        _parse_listen_addresses(settings.get("local-address", ""), port, str(path)), port
+    )
+    files = []
+    control = "pdns_control"
+    if str(path.parent) not in CONFIG_DIRECTORIES:
+        control += f" --config-dir={path.parent}"
+    if "bind" in backends and (config := settings.get("bind-config")):
+        files = [
+            replace(
+                zone,
+                server="PowerDNS",
+                address=address,
+                keys=(),
+                is_dynamic=False,
+                reload=f"{control} bind-reload-now {{zone}}",
+            )
+            for zone in named_zones(Path(config))
+        ]
+    return PowerDnsSettings(
+        address,
+        tuple(files),
+        has_database=bool(backends - {"bind"}),
+        takes_updates=_is_on(settings, "dnsupdate"),
+        has_api=_is_on(settings, "api"),
+        api_address=_api_address(settings, str(path)),
+    )
+
+
+def _is_on(settings: dict[str, str], key: str) -> bool:
+    return settings.get(key, "no").lower() not in ("no", "off", "0", "")
+
+
+def _api_address(settings: dict[str, str], place: str) -> tuple[str, int] | None:
+    """Return the loopback address of the web server, if it has one. Raises `DnslbError`."""
+    text = settings.get("webserver-address") or DEFAULT_API[0]
+    if text.startswith("/"):  # a Unix socket
+        return None
+    port = to_port(settings.get("webserver-port") or str(DEFAULT_API[1]), place)
+    host, port = choose_query_address(_parse_listen_addresses(text, port, place), port)
+    return (host, port) if ip_address(host).is_loopback else None
+
+
+def _words(text: str) -> list[str]:
+    return text.replace(",", " ").split()
+
+
+def _parse_listen_addresses(text: str, port: int, place: str) -> list[tuple[str, int]]:
+    """Parse ``local-address``, whose addresses may have ports. Raises `DnslbError`."""
+    listens = []
+    for word in _words(text):
+        found = _WITH_PORT.fullmatch(word)
+        host, own = (found[1] or found[3] or "", found[2] or found[4]) if found else (word, None)
+        listens.append((host, to_port(own, place) if own else port))
+    return listens
+
+
+def _read(path: Path, known: dict[str, str] | None = None) -> dict[str, str]:
+    settings = dict(known or {})
+    for number, key, is_more, value in _lines(read_text(path)):
+        settings[key] = f"{settings[key]},{value}" if is_more and settings.get(key) else value
+        # Validate ports here, so that an error can name the file and line.
+        if key in ("local-port", "webserver-port") and value:
+            to_port(settings[key], f"{path}:{number}")
+        elif key == "local-address":
+            _parse_listen_addresses(value, DNS_PORT, f"{path}:{number}")
+    return settings
+
+
+def _lines(text: str) -> Iterator[tuple[int, str, bool, str]]:
+    """Yield each setting's line, its key, whether it appends (``launch+=bind``), and its value."""
+    continued = ""
+    for number, line in enumerate(text.split("\n"), 1):
+        if line.rstrip().endswith("\\"):
+            continued += line.rstrip()[:-1]
+            continue
+        key, equals, value = _COMMENT.sub("", continued + line).partition("=")
+        key, continued = key.strip().lower(), ""
+        if equals and "password" not in key and key != "api-key":
+            yield number, key.removesuffix("+").strip(), key.endswith("+"), value.strip()

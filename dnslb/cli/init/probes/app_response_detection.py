@@ -1,0 +1,134 @@
+"""Judges for ``dnslb init`` whether an HTTP response came from an application. No I/O."""
+
+from __future__ import annotations
+
+import re
+
+from dnslb.model.checks.response_origin import origin_of, passed_through_cache
+from dnslb.net.http.client import ClientResponse
+
+# HTTP statuses that do not prove that the application responded: proxies also generate them, often
+# with a page that does not identify the proxy.
+_INCONCLUSIVE = frozenset({301, 308, 400, 403, 421, 429})
+WRONG_REQUEST = frozenset({400, 405, 406, 415, 422, 426})
+"""The statuses with which an RPC or WebSocket endpoint rejects a plain GET request."""
+SCRIPT_RESPONSE_BYTES_MAX = 16 * 1024
+_ORIGIN_HEADERS = ("etag", "last-modified", "server", "content-length", "content-type", "via")
+_NGINX_ETAG = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
+_MAX_AGE = re.compile(r"max-?age=0*[1-9]", re.IGNORECASE)
+_PRIVATE = re.compile(r"no-store|no-cache|private", re.IGNORECASE)
+_APPLICATION_HEADER = re.compile(r"x-powered-by|x-runtime|dav|etag|content-language|.*-version")
+_RUNTIMES = {
+    "Server": re.compile(r"gunicorn|uvicorn|Werkzeug|WSGIServer|waitress|daphne|hypercorn"),
+    "X-Powered-By": re.compile(r"PHP|Next\.js|Phusion Passenger"),
+    "X-Runtime": re.compile(r"[0-9.]{1,20}"),
+}
+"""Headers of application runtimes. Express, Kestrel and Jetty are absent: gateways use them too."""
+_LOGIN_URL = re.compile(r"log[_-]?[io]n|sign[_-]?in|auth|sso|saml", re.IGNORECASE)
+_LOGIN_PAGE = re.compile(rb"(log|sign)[ _-]?in", re.IGNORECASE)
+
+
+def is_web_server(response: ClientResponse) -> bool:
+    """Return whether a response came from the web server or a proxy rather than from the
+    application, such as a static file or an error page. A cache in between makes no difference.
+    """
+    headers = {name: value for name, value in response.headers.items() if name in _ORIGIN_HEADERS}
+    # A response counts as a static file even if it has an error status, because an error page can
+    # be a file too. nginx sends such a page without Last-Modified, so it is recognized by its ETag.
+    is_error_file = response.status >= 400 and _NGINX_ETAG.fullmatch(headers.get("etag", ""))
+    is_varnish_page = b"<h3>Guru Meditation:</h3>" in response.body
+    is_listing = b"<title>Index of /" in response.body[:300]
+    return bool(
+        origin_of(200, headers, response.body) or is_error_file or is_varnish_page or is_listing
+    )
+
+
+def is_cache_hit(response: ClientResponse) -> bool:
+    """Return whether a cache reports that it has stored this response."""
+    return origin_of(response.status, response.headers, b"") == "cache"
+
+
+def is_cacheable(response: ClientResponse) -> bool:
+    """Return whether a response passed through a cache, or allows caches to store it."""
+    headers = response.headers
+    return passed_through_cache(headers) or bool(_MAX_AGE.search(headers.get("cache-control", "")))
+
+
+def forbids_caching(response: ClientResponse) -> bool:
+    """Return whether a response tells shared caches not to reuse it."""
+    return bool(_PRIVATE.search(response.headers.get("cache-control", "")))
+
+
+def has_application_headers(response: ClientResponse) -> bool:
+    """Return whether a response has headers that frameworks set and fixed responses lack."""
+    return any(map(_APPLICATION_HEADER.fullmatch, response.headers))
+
+
+def runtime_header(response: ClientResponse) -> str:
+    """Return the header which shows that an application's runtime sent a response, or ""."""
+    for name, pattern in _RUNTIMES.items():
+        if match := pattern.match(response.headers.get(name.lower(), "")):
+            return f"{name}: {match[0]}"
+    return ""
+
+
+def asks_for_login(response: ClientResponse) -> bool:
+    """Return whether a response demands credentials, or is or leads to a login page."""
+    if 300 <= response.status < 400:
+        return bool(_LOGIN_URL.search(response.headers.get("location", "")))
+    is_login_page = response.status == 403 and bool(_LOGIN_PAGE.search(response.body))
+    return response.status == 401 or is_login_page
+
+
+def is_same(one: ClientResponse, other: ClientResponse | None) -> bool:
+    """Return whether two responses have the same status and body."""
+    return other is not None and (one.status, one.body) == (other.status, other.body)
+
+
+def is_catch_all(
+    response: ClientResponse, front: ClientResponse | None, control: ClientResponse | None
+) -> bool:
+    """Return whether a response may be a generic page rather than a real health endpoint.
+
+    ``front`` is the server's front page, and ``control`` is its response for a path that does not
+    exist.
+    """
+    pages = [one for one in (front, control) if one is not None and one.status == response.status]
+    if any(one.body == response.body for one in pages):
+        return True
+    # Different bodies do not prove different pages: an application's HTML often contains a token
+    # that changes with each request.
+    is_generated = control is not None and control in pages and not is_web_server(control)
+    return is_generated and "html" in response.headers.get("content-type", "")
+
+
+def is_script_output(response: ClientResponse, missing: ClientResponse | None) -> bool:
+    """Return whether a response to OPTIONS is the short output of a server-side script.
+
+    ``missing`` is the response to OPTIONS for a script that does not exist.
+    """
+    # Web servers respond to OPTIONS for a static file with an Allow header or an empty 405.
+    is_file = not response.body and ("allow" in response.headers or response.status == 405)
+    return (
+        is_from_application(response)
+        and not (is_file or response.status == 404 or is_same(response, missing))
+        and len(response.body) <= SCRIPT_RESPONSE_BYTES_MAX
+    )
+
+
+def is_from_application(response: ClientResponse) -> bool:
+    """Return whether a response of any status shows no sign of coming from the web server."""
+    status, headers = response.status, response.headers
+    if is_web_server(response) or status in _INCONCLUSIVE or (status >= 500 and status != 501):
+        return False
+    # A redirect to an absolute URL proves nothing: web servers send those too, for example to a
+    # login service or to another host name.
+    if "//" in headers.get("location", ""):
+        return False
+    return has_application_headers(response) or not (
+        status == 204
+        or headers.get("www-authenticate", "").lower().startswith("basic")
+        # An empty response with CORS headers comes from a proxy. An application sends those headers
+        # only in response to an Origin header, which this request did not have.
+        or (status == 200 and not response.body and "access-control-allow-methods" in headers)
+    )

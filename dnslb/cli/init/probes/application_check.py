@@ -1,0 +1,756 @@
+"""Finds requests that reach the application behind a web server, for ``dnslb init``.
+
+``GET /`` is often answered by a file, a cache or the proxy, and then succeeds while the application
+is down. The search looks for a well-known health path, and for a path at which the application
+responds to OPTIONS, which most caches forward. It looks at the top level first, and then under each
+prefix where an application may run. The last resort is a GET request that no cache can answer.
+A request is kept only after trying it on every server. The caller does the I/O.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Literal, NamedTuple
+
+import trio
+
+from dnslb.cli.init.probes.app_path_candidates import (
+    is_read_only,
+    is_safe_prefix,
+    linked_files,
+    named_files,
+    prefixes_of,
+    query_scripts,
+    ranked_prefixes,
+    referenced_paths,
+    same_origin_path,
+    source_files,
+)
+from dnslb.cli.init.probes.app_response_detection import (
+    WRONG_REQUEST,
+    asks_for_login,
+    forbids_caching,
+    has_application_headers,
+    is_cache_hit,
+    is_cacheable,
+    is_catch_all,
+    is_from_application,
+    is_same,
+    is_script_output,
+    is_web_server,
+    runtime_header,
+)
+from dnslb.cli.init.probes.proxied_paths import unchecked_paths
+from dnslb.model.balancers.auto_checks import PAGE, UNKNOWN_HERE
+from dnslb.model.checks.http_options import Method
+from dnslb.model.checks.response_origin import passed_through_cache
+from dnslb.net.http.cache_busting import has_unique_query, with_unique_query
+from dnslb.net.http.client import ClientResponse
+from dnslb.sources.prober.checks.web.http import request_target
+
+HEALTH_PATHS = (
+    "/health",  # the health path of Mastodon and Synapse
+    "/healthz",
+    "/readyz",
+    "/healthcheck",
+    "/up",  # the health path of Rails and Laravel
+    "/api/health",  # the health path of Grafana and Metabase
+    "/api/healthz",  # the health path of Gitea
+    "/actuator/health",  # the health path of Spring Boot
+    "/-/ready",  # the health path of Prometheus
+    "/status.php",  # the health path of Nextcloud
+    "/health_check.php",  # the health path of Magento
+    "/_matrix/client/versions",
+    "/minio/health/live",
+    "/_health",
+    "/ping",
+)
+PREFIXED_HEALTH_PATHS = ("health", "healthz", "api/health", "actuator/health", "-/ready", "ping")
+UNKNOWN_PAGE = "dnslb-check"
+_API = "/api/"
+OPTIONS_PATHS = ("/", f"/{UNKNOWN_PAGE}", _API + UNKNOWN_PAGE)
+CONVENTIONAL_PREFIXES = (
+    "/api/",
+    "/api/v1/",
+    "/v1/",
+    "/v2/",
+    "/graphql",
+    "/rest/",
+    "/app/",
+    "/backend/",
+    "/auth/",
+    "/admin/",
+    "/index.php",
+    "/api.php",
+    "/.well-known/openid-configuration",
+    "/.well-known/caldav",
+    "/.well-known/carddav",
+    "/.well-known/nodeinfo",
+)
+PREFIXES_MAX = 16
+"""The maximum number of prefixes taken from local configurations, and from the site's pages."""
+SOURCE_FILES_MAX = 5
+LINKED_FILES_MAX = 8
+"""The maximum number of further files to read, such as workers, imports and other pages."""
+SCRIPTS_MAX = 6
+"""The maximum number of server-side scripts to try."""
+REDIRECTS_MAX = 3
+REQUESTS_MAX = 120
+"""The maximum number of requests per name and server, including retries."""
+SEARCHED_SERVERS_MAX = 3
+TIMEOUTS_MAX = 2
+"""The number of timeouts after which the search moves on to another server."""
+SEARCH_S_MAX = 60.0
+RATE_LIMIT_PAUSE_S = 1.1
+PAUSES_MAX = 8
+_LAST_RESORT_REQUESTS = 25
+_GATEWAY_ERRORS = frozenset({502, 503, 504})
+
+Failure = Literal["timeout", "error"]
+Send = Callable[[str, Method, str], Awaitable[ClientResponse | Failure]]
+"""Sends one request, given the address, the method and the path. It follows no redirect."""
+Obstacle = Literal[
+    "rate-limit", "servers-differ", "unfinished", "not-application", "constant", "cache"
+]
+
+
+class Evidence(NamedTuple):
+    """A request that was chosen as a check, and the response to it."""
+
+    method: Method
+    path: str
+    response: ClientResponse
+    may_be_fixed: bool = False
+    """Whether nothing distinguishes the response from a fixed response of the web server."""
+
+
+@dataclass(frozen=True, slots=True)
+class ApplicationCheck:
+    """The result of searching for requests that reach the application behind one DNS name.
+
+    It has no requests if the search failed.
+    """
+
+    health: Evidence | None = None
+    """The GET request that reached the application, if any. It gives the ``path`` key."""
+    options: Evidence | None = None
+    """The OPTIONS request that reached the application, if any.
+
+    It gives the ``options-path`` key.
+    """
+    may_be_cached: bool = False
+    """Whether a cache could answer the GET request in ``health``, and no OPTIONS request was found
+    that would bypass the cache.
+    """
+    obstacle: Obstacle | None = None
+    """Why no suitable GET or OPTIONS request was found, if the reason is known."""
+    down: tuple[str, ...] = ()
+    """The servers whose web server responds while their application does not."""
+    limits_rate: bool = False
+    """Whether a server returns 503 if requests follow each other too closely."""
+    given_path: str = ""
+    """The path that the operator chose, if any."""
+    is_static: bool = False
+    """Whether the front page, or the given path, evidently comes from the web server itself."""
+    front_status: int = 0
+    """The status of the front page; 0 if there was no response."""
+    front: ClientResponse | None = field(default=None, compare=False)
+    is_options_only: bool = False
+    """Whether the check sends no GET request, not even for the front page."""
+    has_login: bool = False
+    """Whether the front page, or the given path, asks for a login."""
+    routes: Mapping[str, str] = field(default_factory=dict)
+    """The paths that a web server on this machine forwards, with their upstreams."""
+
+    @property
+    def requests(self) -> tuple[Evidence, ...]:
+        return tuple(filter(None, (self.health, self.options)))
+
+    @property
+    def proof(self) -> str:
+        """The header which shows that an application answers the check; "" if there is none.
+
+        Only OPTIONS counts, since a cache may replay the headers of a GET without any sign.
+        """
+        if self.options is None or self.is_behind_login:
+            return ""
+        return runtime_header(self.options.response)
+
+    @property
+    def is_behind_login(self) -> bool:
+        """Whether the site asks for a login, and no health endpoint is known to be exempt."""
+        health = self.health
+        is_exempt = health and not health.may_be_fixed and 200 <= health.response.status < 300
+        return self.has_login and not is_exempt
+
+    @property
+    def unchecked(self) -> tuple[str, ...]:
+        """The forwarded paths whose upstream may receive no check."""
+        paths = [one.path for one in self.requests]
+        if self.health is None and not self.is_options_only:
+            paths.append(self.given_path or "/")
+        return unchecked_paths(self.routes, paths)
+
+    def as_single_request(self) -> ApplicationCheck:
+        """Return the result for an endpoint URL, which cannot send both GET and OPTIONS."""
+        if self.options is None:
+            return self
+        page = self.health
+        if page is None and self.given_path:
+            return replace(self, options=None)
+        if page is None and self.front is not None and self.options.path == "/":
+            page = Evidence("GET", "/", self.front)
+        if page is None or _may_be_stored(page.response, is_given=bool(self.given_path)):
+            return replace(self, health=None, is_options_only=True)
+        # GET detects more, since OPTIONS may skip the application's handler.
+        return replace(self, health=page, options=None)
+
+    @property
+    def expect(self) -> tuple[int, ...]:
+        """The status ranges for the ``expect`` key; empty if the default is sufficient."""
+        if self.health and self.health.path != "/":
+            status = self.health.response.status
+            is_needed = status == 404 or status in WRONG_REQUEST
+        else:
+            # For the front page, auto-detection accepts the other client errors by itself.
+            status = self.front_status
+            is_needed = status == 400 and not self.given_path and bool(self.health or self.options)
+        return tuple(sorted((*PAGE, status, status))) if is_needed else ()
+
+    @property
+    def keys(self) -> dict[str, object]:
+        """The TOML keys that make the load balancer send the chosen requests."""
+        keys: dict[str, object] = {}
+        if self.health and self.health.path != "/":
+            keys["path"] = self.health.path
+        if self.expect:
+            keys["expect"] = list(self.expect)
+        if self.options:
+            keys["options-path"] = self.options.path
+        return keys | self.rate_limit_keys
+
+    @property
+    def rate_limit_keys(self) -> dict[str, object]:
+        """The TOML keys that turn off extra requests, to which a rate limit would return 503.
+
+        By default, dnslb sends a second check at once to confirm a recovery, and to test whether
+        the server can spare an idle connection.
+        """
+        return {"rise": 1, "hold": False} if self.limits_rate else {}
+
+
+class _BudgetSpent(Exception):
+    """A server has been sent `REQUESTS_MAX` requests."""
+
+
+async def find_application_check(
+    send: Send,
+    servers: Sequence[str],
+    path: str = "",
+    host: str = "",
+    proxied: Mapping[str, str] = {},
+) -> ApplicationCheck:
+    """Search ``servers`` for requests that reach the application rather than only its web server.
+
+    All of ``servers`` must already respond to requests for the site ``host``. ``path`` is
+    the health path that the operator has chosen, if any. ``proxied`` are the paths that a web
+    server on this machine forwards, with their upstreams.
+    """
+    search = _Search(send, servers, path, host, proxied)
+    with trio.move_on_after(SEARCH_S_MAX):
+        for server in servers[:SEARCHED_SERVERS_MAX]:
+            found = await search.search_on(server)
+            # Try the next server only if this one gave no usable check and its application seems to
+            # be down. Otherwise the next server would respond in the same way.
+            if found.health or found.options or server not in search.failing:
+                break
+        return found
+    return search.result(None, search.doubtful, "unfinished")
+
+
+class _Search:
+    """The state of the search for one name. Each request is sent once, and then remembered."""
+
+    def __init__(
+        self,
+        send: Send,
+        servers: Sequence[str],
+        given_path: str,
+        host: str,
+        proxied: Mapping[str, str],
+    ) -> None:
+        self._send = send
+        self._servers = servers
+        self._given_path = given_path
+        self._host = host
+        self._routes = proxied
+        self._proxied = [p for p in proxied if p != "/" and is_safe_prefix(p)][:PREFIXES_MAX]
+        self._control_path = f"/dnslb-{secrets.token_hex(6)}"
+        self._responses: dict[tuple[str, Method, str], ClientResponse | Failure] = {}
+        self._requests: Counter[str] = Counter()
+        self._timeouts: Counter[str] = Counter()
+        self._pauses: Counter[str] = Counter()
+        self._obstacle: Obstacle | None = None
+        self._is_static = False
+        self._has_login = False
+        self._front: ClientResponse | None = None
+        # The first health path whose response may be a fixed one of the web server.
+        self._doubtful_health: Evidence | None = None
+        # The prefixes at which an application responded to GET, but not to OPTIONS.
+        self._reached: dict[str, None] = {}
+        # Whether a server has returned 503 only because requests came too fast.
+        self.limits_rate = False
+        self._down: set[str] = set()
+        # The servers that have returned a gateway error or timed out.
+        self.failing: set[str] = set()
+        # The best OPTIONS request so far whose response may be a fixed one of the web server.
+        self.doubtful: Evidence | None = None
+
+    async def search_on(self, server: str) -> ApplicationCheck:
+        """Search ``server`` for requests that reach the application, and verify them on the other
+        servers.
+        """
+        front = self._front = await self._probe(server, "GET", "/")
+        is_bare = front is not None and await self._is_web_server(server, "/", front)
+        pages = await self._follow(server, self._given_path or "/")
+        self._is_static = bool(pages) and all(
+            [await self._is_web_server(server, *p) for p in pages]
+        )
+        self._has_login = any(asks_for_login(page) for _, page in pages)
+        if self._given_path:
+            health = await self._judge_given_path(server, pages)
+        else:
+            health = await self._find_health_path(server, HEALTH_PATHS)
+        if health is not None and is_bare and not is_cacheable(health.response):
+            return self.result(health, None)
+        if health is None and is_bare and front and front.status == 401 and not self._proxied:
+            return self.result(self._doubtful_health, None)  # The login covers the whole site.
+        options = await self._find_options_path(server, self._options_paths(health), health)
+        if health is None and options is None and not self._given_path:
+            health, options = await self._search_prefixes(server, pages)
+        if options is not None and self.limits_rate:
+            # Drop the OPTIONS check on a rate-limited server: the daemon may send both checks at
+            # once, and would count the resulting 503 as a failure.
+            options, self._obstacle = None, "rate-limit"
+        if options is None and health is not None and is_cacheable(health.response):
+            health = await self._find_uncached_get(server, health.path) or health
+        if options is None and health is None and not self._given_path:
+            health = await self._find_last_resort(server)
+        is_reached = health is not None and not _may_be_cached(health)
+        options = options or (None if is_reached or self.limits_rate else self.doubtful)
+        # A response that may be fixed is still a better check than the web server's own page.
+        found = self.result(health or (None if options else self._doubtful_health), options)
+        return replace(found, may_be_cached=health is not None and not (options or is_reached))
+
+    def result(
+        self, health: Evidence | None, options: Evidence | None, obstacle: Obstacle | None = None
+    ) -> ApplicationCheck:
+        """Return the chosen requests together with what the search has learned about the site."""
+        options = None if self.limits_rate else options
+        return ApplicationCheck(
+            health,
+            options,
+            obstacle=obstacle or (self._obstacle if options is None or self._given_path else None),
+            down=tuple(sorted(self._down)),
+            limits_rate=self.limits_rate,
+            given_path=self._given_path,
+            is_static=self._is_static,
+            front_status=self._front.status if self._front else 0,
+            front=self._front,
+            has_login=self._has_login,
+            routes=self._routes,
+        )
+
+    async def _is_web_server(self, server: str, path: str, page: ClientResponse) -> bool:
+        """Return whether ``page`` comes from the web server, which includes a file without an ETag.
+
+        For such a file, the web server rejects OPTIONS with its own error page.
+        """
+        if is_web_server(page) or "last-modified" not in page.headers:
+            return is_web_server(page)
+        options = await self._probe(server, "OPTIONS", path)
+        return options is not None and options.status == 405 and is_web_server(options)
+
+    def _options_paths(self, health: Evidence | None) -> Sequence[str]:
+        """Return the paths at which to try OPTIONS, the best first.
+
+        The pages and the API of a site are often two processes. Unless a cache evidently needs
+        bypassing, OPTIONS therefore goes to the one that GET does not reach.
+        """
+        paths = (health.path, *OPTIONS_PATHS) if health else OPTIONS_PATHS
+        page = health.response if health else self._front
+        if self._given_path or self._is_static or page is None or is_cacheable(page):
+            return paths
+        if health is not None and health.path.startswith(_API):
+            return "/", *paths
+        others = unchecked_paths(self._routes, [health.path if health else "/"])
+        return (_API + UNKNOWN_PAGE, *paths) if {_API, _API[:-1]} & set(others) else paths
+
+    def _is_rejection(self, server: str, response: ClientResponse) -> bool:
+        """Return whether ``response`` is an application's rejection of the kind of request.
+
+        A server that has returned nothing but 400 may be rejecting the host name instead.
+        """
+        statuses = (_status(one) for key, one in self._responses.items() if key[0] == server)
+        knows_host = any(0 < status < 500 and status not in UNKNOWN_HERE for status in statuses)
+        return response.status in WRONG_REQUEST and knows_host and not is_web_server(response)
+
+    async def _follow(self, server: str, path: str) -> list[tuple[str, ClientResponse]]:
+        """Request ``path``, follow redirects within the site, and return each path and response."""
+        pages: list[tuple[str, ClientResponse]] = []
+        while len(pages) <= REDIRECTS_MAX and (page := await self._probe(server, "GET", path)):
+            pages.append((path, page))
+            location = page.headers.get("location") if 300 <= page.status < 400 else None
+            target = location and same_origin_path(location, self._host, path)
+            if not target or not is_read_only(target):
+                break
+            path = target
+        return pages
+
+    async def _judge_given_path(
+        self, server: str, pages: Sequence[tuple[str, ClientResponse]]
+    ) -> Evidence | None:
+        """Return the first response to the operator's path, or to a redirect from that path, that
+        does not come from the web server.
+        """
+        for path, page in pages:
+            if not await self._is_web_server(server, path, page):
+                is_constant = await self._is_constant(server, path, page)
+                if page.status in WRONG_REQUEST:
+                    evidence = Evidence("GET", self._given_path, page, may_be_fixed=is_constant)
+                    return evidence if self._is_rejection(server, page) else None
+                if is_constant and not is_cache_hit(page):
+                    self._obstacle = "constant"
+                    return None
+                return Evidence("GET", self._given_path, page)
+        self._obstacle = "not-application" if pages else self._obstacle
+        return None
+
+    async def _find_health_path(
+        self, server: str, paths: Sequence[str], prefix: str = "/"
+    ) -> Evidence | None:
+        front = await self._probe(server, "GET", prefix)
+        control_path = self._control_path if prefix == "/" else prefix + UNKNOWN_PAGE
+        control = await self._probe(server, "GET", control_path)
+        if control is not None and await self._is_web_server(server, control_path, control):
+            control = None  # Its own pages are ruled out below.
+        for path in paths:
+            response = await self._probe(server, "GET", path)
+            if response is None or not 200 <= response.status < 300:
+                continue
+            if is_catch_all(response, front, control) or await self._is_web_server(
+                server, path, response
+            ):
+                continue
+            is_constant = await self._is_constant(server, path, response)
+            evidence = Evidence("GET", path, response, may_be_fixed=is_constant)
+            if (is_constant and self._doubtful_health) or not await self._works_everywhere(
+                evidence
+            ):
+                continue
+            if not is_constant:
+                return evidence
+            self._doubtful_health = evidence
+        return None
+
+    async def _is_constant(self, server: str, path: str, page: ClientResponse) -> bool:
+        """Return whether a page may be a fixed response, as from nginx's ``return 200`` or
+        HAProxy's ``monitor-uri``, which respond the same to every method.
+        """
+        # PHP scripts ignore the method too.
+        if path.partition("?")[0].endswith(".php") or has_application_headers(page):
+            return False
+        if page.status == 404 and any(
+            self._routes[p] and path.startswith(p) for p in self._proxied
+        ):
+            return False  # The web server's configuration names an upstream for this path.
+        return is_same(page, await self._probe(server, "OPTIONS", path))
+
+    async def _find_options_path(
+        self, server: str, paths: Sequence[str], health: Evidence | None
+    ) -> Evidence | None:
+        for path in paths:
+            # Send GET first, to skip static files: Apache's response to GET identifies it as the
+            # web server, but its response to OPTIONS does not. GET also fills the cache, so that a
+            # cache that ignores the method reveals itself.
+            page = await self._probe(server, "GET", path)
+            if page is None or is_web_server(page):
+                continue
+            response = await self._probe(server, "OPTIONS", path)
+            if response is None:
+                continue
+            is_rejection = response.status == 400 and self._is_rejection(server, response)
+            if not (is_rejection or is_from_application(response)):
+                continue
+            if await self._is_stored(server, "OPTIONS", path, response):
+                continue
+            evidence = Evidence("OPTIONS", path, response)
+            is_health = health is not None and path == health.path
+            if not is_health and await self._is_constant(server, path, page):
+                if self.doubtful is None and not await self._is_fixed(server, path, page):
+                    evidence = evidence._replace(may_be_fixed=True)
+                    self.doubtful = evidence if await self._works_everywhere(evidence) else None
+            elif await self._works_everywhere(evidence):
+                return evidence
+        return None
+
+    async def _is_fixed(self, server: str, path: str, page: ClientResponse) -> bool:
+        """Return whether a page that ignores the method is too likely to be the web server's."""
+        if page.status == 200:
+            return True
+        # nginx derives the Content-Type of a fixed response from the extension in the URL.
+        other = await self._probe(server, "GET", f"{path}.gif")
+        return other is not None and is_same(page, other) and _is_gif(other)
+
+    async def _is_stored(
+        self, server: str, method: Method, path: str, response: ClientResponse
+    ) -> bool:
+        """Return whether a cache answers a request, repeating the request if it was a miss."""
+        if passed_through_cache(response.headers) and not is_cache_hit(response):
+            # Age counts whole seconds, so an immediate hit would look like a miss.
+            await trio.sleep(0 if "x-varnish" in response.headers else RATE_LIMIT_PAUSE_S)
+            del self._responses[server, method, path]
+            if (again := await self._probe(server, method, path)) is None:
+                return True
+            response = again
+        self._obstacle = "cache" if is_cache_hit(response) else self._obstacle
+        return is_cache_hit(response)
+
+    async def _search_prefixes(
+        self, server: str, pages: Sequence[tuple[str, ClientResponse]]
+    ) -> tuple[Evidence | None, Evidence | None]:
+        """Return the GET and OPTIONS requests for the first prefix with an application."""
+        if self._obstacle == "cache" and not self._is_static:
+            return None, None  # The application is at the top level, and only the cache hides it.
+        references, files = await self._references(server, pages) if self._is_static else ([], [])
+        if script := await self._find_script(server, query_scripts(files)):
+            return None, script
+        referenced = ranked_prefixes(references)[:PREFIXES_MAX]
+        landing = [prefix for path, _ in pages for prefix in prefixes_of(path)][:1]
+        prefixes = [*landing, *self._proxied, *referenced, *CONVENTIONAL_PREFIXES]
+        control = await self._probe(server, "GET", self._control_path)
+        is_top_level = control and not await self._is_web_server(
+            server, self._control_path, control
+        )
+        if is_top_level:
+            self._reached["/"] = None
+        for prefix in dict.fromkeys(prefixes):
+            if self._requests[server] > REQUESTS_MAX - _LAST_RESORT_REQUESTS:
+                break
+            # A web server redirects /api to /api/, and a well-known URI to the application.
+            followed = await self._follow(server, prefix)
+            reached = [one for one in followed if not await self._is_web_server(server, *one)]
+            # Skip what the application at the top level returns for any unknown path.
+            if not reached or (is_top_level and control and reached[0][1].status == control.status):
+                continue
+            path = reached[0][0]
+            root = path if path == prefix else next(prefixes_of(path), prefix)
+            directory = f"{root.rstrip('/')}/"
+            health, paths = None, [root]
+            if not _is_page(root):
+                below = [directory + one for one in PREFIXED_HEALTH_PATHS]
+                health = await self._find_health_path(server, below, directory)
+                paths = [*([health.path] if health else []), root, directory + UNKNOWN_PAGE]
+            options = await self._find_options_path(server, paths, health)
+            if health or options:
+                return health, options
+            self._reached[root] = None
+            if self.doubtful is not None and self.doubtful.path.startswith(root):
+                break
+        return None, None
+
+    async def _references(
+        self, server: str, pages: Sequence[tuple[str, ClientResponse]]
+    ) -> tuple[list[str], list[str]]:
+        """Return the paths, and the files, that the site's static files refer to."""
+        base, page = pages[-1]
+        paths = referenced_paths(page.body, self._host, base)
+        files = named_files(page.body, self._host, [base])
+        first = [*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"]
+        read = {base}
+        for _ in range(len(first) + LINKED_FILES_MAX):
+            file = next((one for one in (*first, *linked_files(files)) if one not in read), None)
+            if file is None:
+                break
+            read.add(file)
+            source = await self._probe(server, "GET", file)
+            if source is not None and source.status == 200 and not is_same(source, page):
+                paths += referenced_paths(source.body, self._host, base)
+                files += named_files(source.body, self._host, [base, file])
+        return paths, files
+
+    async def _find_script(self, server: str, scripts: Sequence[str]) -> Evidence | None:
+        """Return an OPTIONS request that runs one of the server-side ``scripts``."""
+        for path in scripts[:SCRIPTS_MAX]:
+            response = await self._probe(server, "OPTIONS", path)
+            if response is None or not is_script_output(response, None):
+                continue
+            missing = f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}.{path.rpartition('.')[2]}"
+            evidence = Evidence("OPTIONS", path, response)
+            if (
+                is_script_output(response, await self._probe(server, "OPTIONS", missing))
+                and not await self._is_stored(server, "OPTIONS", path, response)
+                and await self._works_everywhere(evidence)
+            ):
+                return evidence
+        return None
+
+    async def _find_last_resort(self, server: str) -> Evidence | None:
+        """Return a GET request that reaches the application although no OPTIONS request does."""
+        paths = ["/"]
+        for root in self._reached:
+            page = await self._probe(server, "GET", root)
+            if root != "/" and page is not None and self._is_rejection(server, page):
+                paths.append(root)
+        # Under a prefix, request a page that never exists, since any real page may be removed.
+        paths += (
+            root if _is_page(root) else f"{root.rstrip('/')}/{UNKNOWN_PAGE}"
+            for root in self._reached
+        )
+        for path in paths:
+            if path != "/" and self.doubtful is not None:
+                break
+            if found := await self._find_uncached_get(server, path):
+                return found
+        return None
+
+    async def _find_uncached_get(self, server: str, path: str) -> Evidence | None:
+        """Return a GET request for ``path`` that the application answers and no cache does, with a
+        unique query if the page may be stored.
+        """
+        page = await self._probe(server, "GET", path)
+        if page is None or await self._is_web_server(server, path, page):
+            return None
+        is_dynamic = is_cacheable(page) or forbids_caching(page)
+        if not is_dynamic and await self._is_constant(server, path, page):
+            return None
+        if page.status == 404 and await self._is_fixed(server, path, page):
+            return None
+        for target in (path, with_unique_query(path))[not forbids_caching(page) :]:
+            pages = await self._follow(server, target)
+            if not pages or is_web_server(first := pages[0][1]):
+                continue
+            status = pages[-1][1].status
+            is_missing = status == first.status == 404 and UNKNOWN_PAGE in path
+            is_rejection = self._is_rejection(server, first)
+            if not (200 <= status < 300 or status == 401 or is_missing or is_rejection):
+                continue
+            if await self._is_stored(server, "GET", target, first):
+                continue
+            may_be_fixed = is_missing and not has_application_headers(first)
+            evidence = Evidence("GET", target, first, may_be_fixed)
+            if await self._works_everywhere(evidence):
+                return evidence
+        return None
+
+    async def _works_everywhere(self, evidence: Evidence) -> bool:
+        """Return whether the request in ``evidence`` works on every server, apart from servers
+        whose application is down.
+        """
+        differing: set[str] = set()
+        down: set[str] = set()
+
+        async def compare(server: str) -> None:
+            try:
+                response = await self._request(server, evidence.method, evidence.path)
+                if _matches(response, evidence):
+                    return
+                # Count the server as down only if both GET and OPTIONS fail. An application that is
+                # running but reports itself unhealthy still responds to one of the two.
+                get = await self._request(server, "GET", evidence.path)
+                options = await self._request(server, "OPTIONS", evidence.path)
+                (down if _is_outage(get) and _is_outage(options) else differing).add(server)
+            except _BudgetSpent:
+                differing.add(server)
+
+        async with trio.open_nursery() as nursery:
+            for server in self._servers:
+                nursery.start_soon(compare, server)
+        if differing:
+            self._obstacle = "servers-differ"
+            return False
+        self._down |= down
+        return True
+
+    async def _probe(self, server: str, method: Method, path: str) -> ClientResponse | None:
+        """Send one request while searching for a check, and return the response; None if the
+        request failed or was not sent.
+        """
+        if self._timeouts[server] >= TIMEOUTS_MAX:
+            return None
+        try:
+            response = await self._request(server, method, path)
+        except _BudgetSpent:
+            self._obstacle = self._obstacle or "unfinished"
+            return None
+        return response if isinstance(response, ClientResponse) else None
+
+    async def _request(self, server: str, method: Method, path: str) -> ClientResponse | Failure:
+        """Return the response to a request, retrying once if it may have hit a rate limit."""
+        if (known := self._responses.get((server, method, path))) is not None:
+            return known
+        response = await self._send_counted(server, method, path)
+        if (status := _status(response)) in (429, 503) and self._pauses[server] < PAUSES_MAX:
+            self._pauses[server] += 1
+            await trio.sleep(RATE_LIMIT_PAUSE_S)
+            response = await self._send_counted(server, method, path)
+            if _status(response) != status:
+                self._pauses[server] = 0
+                self.limits_rate |= status == 503
+        if _is_outage(response):
+            self.failing.add(server)
+        self._timeouts[server] += response == "timeout"
+        self._responses[server, method, path] = response
+        return response
+
+    async def _send_counted(
+        self, server: str, method: Method, path: str
+    ) -> ClientResponse | Failure:
+        if self._requests[server] >= REQUESTS_MAX:
+            raise _BudgetSpent
+        self._requests[server] += 1
+        return await self._send(server, method, request_target(path))
+
+
+def _status(response: ClientResponse | Failure) -> int:
+    return response.status if isinstance(response, ClientResponse) else 0
+
+
+def _is_outage(response: ClientResponse | Failure) -> bool:
+    return response == "timeout" or _status(response) in _GATEWAY_ERRORS
+
+
+def _may_be_cached(health: Evidence) -> bool:
+    is_safe = has_unique_query(health.path) or forbids_caching(health.response)
+    return is_cache_hit(health.response) or not is_safe
+
+
+def _may_be_stored(page: ClientResponse, *, is_given: bool) -> bool:
+    """Return whether a cache may answer a GET request. nginx's cache shows no sign of itself."""
+    is_nginx = page.headers.get("server", "").startswith(("nginx", "openresty"))
+    return is_cacheable(page) or (is_nginx and not is_given and not forbids_caching(page))
+
+
+def _is_page(prefix: str) -> bool:
+    """Return whether a prefix is one script or well-known URI, with no other paths below it."""
+    return "." in prefix and not prefix.endswith("/")
+
+
+def _is_gif(response: ClientResponse) -> bool:
+    return response.headers.get("content-type") == "image/gif"
+
+
+def _matches(response: ClientResponse | Failure, evidence: Evidence) -> bool:
+    """Return whether the request in ``evidence``, when sent to another server, got a ``response``
+    that also comes from the application.
+    """
+    if not isinstance(response, ClientResponse):
+        return False
+    if evidence.method == "OPTIONS":
+        is_rejection = response.status == evidence.response.status == 400
+        return is_from_application(response) or (is_rejection and not is_web_server(response))
+    is_expected = 200 <= response.status < 300 or response.status == evidence.response.status
+    return is_expected and not is_web_server(response)

@@ -1,0 +1,67 @@
+"""Chooses the health check for a name that ``dnslb init`` finds to be a CNAME."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from dnslb.cli.init.probes.service_check_presets import check_for_port
+from dnslb.model.balancers.endpoint_input_parsing import read_url
+from dnslb.model.balancers.loadbalancer import Endpoint, cname_endpoint
+from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
+from dnslb.model.cname import to_target
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.result import CheckResult
+
+TIMEOUT_S = 3.0
+_ACCEPTED_STATUSES = (301, 302, 303, 307, 308, 401)
+"""Status codes that a working site returns: a redirect to another site, or a request to log in.
+
+403 and 404 are not among them, because a CDN returns those for a site that it does not know.
+"""
+
+
+class TargetCheck(NamedTuple):
+    """The check that ``dnslb init`` writes for a CNAME's current target."""
+
+    url: str
+    keys: dict[str, object]
+    """The keys that the load balancer needs besides ``record`` and its endpoints."""
+    failure: str = ""
+    """Why the check failed when it was tried; "" if it passed."""
+
+
+async def probe_target(name: str, alias: str, port: int, path: str) -> TargetCheck:
+    """Return a check that the target ``alias`` of ``name`` passes, or else the first one tried.
+
+    ``port`` is 0 for a website, which is tried with https and then with http.
+    """
+    trust = TrustStore()
+    await trust.prepare()
+
+    async def check(scheme: str, number: int, page: str) -> CheckResult:
+        target = to_target(alias)
+        url = read_url(f"{scheme}://{target}:{number}{page}")
+        monitor = Monitor.from_url(url, may_resolve=True, timeout_s=TIMEOUT_S)
+        endpoint = cname_endpoint(name, Endpoint(monitor, target), target)
+        return await check_once(endpoint.monitor, CheckContext(trust, (name,)))
+
+    schemes = [one for one in ("https", "http") if port in (0, HTTP_PORTS[one])]
+    is_other_port = not schemes
+    schemes = schemes or (["https", "http"] if path else [])
+    if not schemes:
+        service, result = check_for_port(port), await check("tcp", port, "")
+        failure = "" if result.healthy else result.message
+        return TargetCheck(service.url(alias, port), service.keys, failure)
+    failed = []
+    for scheme in schemes:
+        url = f"{scheme}://{alias}{f':{port}' if is_other_port else ''}{path or '/'}"
+        result = await check(scheme, port or HTTP_PORTS[scheme], path or "/")
+        if result.healthy:
+            return TargetCheck(url, {})
+        if (status := result.reason.status) in _ACCEPTED_STATUSES:
+            return TargetCheck(url, {"expect": [200, 299, status, status]})
+        failed.append(TargetCheck(url, {}, result.message))
+        if result.reason.kind not in ("refused", "timeout") and not is_other_port:
+            break  # Do not fall back to http: the site has https, and that is what its clients use.
+    return failed[0]

@@ -1,0 +1,304 @@
+"""The checks that ``dnslb init`` writes for services, and the responses that select them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from dnslb.cli.init.probes.application_check import ApplicationCheck
+from dnslb.model.checks.monitor import END_OF_INPUT
+from dnslb.model.checks.service_protocols import MYSQL_ACCOUNT, POSTGRES_POOLER
+from dnslb.sources.prober.checks.diagnosis.service_detection import Sample
+from dnslb.sources.prober.checks.services import mqtt, mysql, postgres
+
+QUIET_INTERVAL_S = 10
+QUIET_TIMEOUT_S = 3
+"""The timeout of checks that run every `QUIET_INTERVAL_S`.
+
+It allows for servers that look up the client's host name before they send their greeting.
+"""
+DNS_PORT = 53
+EXEC_ADVICE = 'use an exec check, such as "exec://ADDRESS/PATH/TO/PLUGIN {host}"'
+UDP_ADVICE = f"For a UDP service other than DNS, {EXEC_ADVICE}"
+LOGGED = "the server logs each check"
+MAY_BE_LOGGED = "the server may log each check"
+_MAIL_PROXY = (
+    "Only the greeting is checked. A mail proxy, such as nginx, sends that itself while the mail "
+    "server behind it is down; in that case, use an exec check that logs in"
+)
+_SET_EXCHANGE = "to detect that, set send and expect-text, or use an exec check"
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceCheck:
+    """The check that ``dnslb init`` writes for a service."""
+
+    scheme: str
+    method: str
+    """What the check does, as a phrase that follows "checking port 25"."""
+    why_slow: str = ""
+    """The reason for a longer interval, as a clause; "" keeps the default interval."""
+    send: str = ""
+    expect_text: str = ""
+    server_name: str = ""
+    path: str = ""
+    host_header: str = ""
+    expect: tuple[int, ...] = ()
+    """The status ranges that an HTTP check accepts; empty for any 2xx."""
+    application: ApplicationCheck | None = None
+    """The one request of an HTTP check, and what the search for it has shown."""
+    coverage: str = ""
+    """A warning about failures that the check misses, then after "; " what to do about it."""
+    tip: str = "The check does not detect login or storage failures"
+    """A limit that is usually acceptable."""
+    is_usable: bool = True
+    """False if dnslb has no way to check the service. ``coverage`` then says why."""
+    is_generic: bool = False
+    """Whether the check is a fallback for servers whose protocol was not detected."""
+
+    @property
+    def keys(self) -> dict[str, object]:
+        """The keys that the load balancer needs besides its endpoints."""
+        found = self.application or ApplicationCheck()
+        keys = {
+            "interval": self.why_slow and QUIET_INTERVAL_S,
+            # Without a timeout, an SMTP check waits for a greeting that is delayed on purpose.
+            "timeout": self.why_slow and self.scheme != "smtp" and QUIET_TIMEOUT_S,
+            "send": self.send,
+            "expect-text": self.expect_text,
+            "server-name": self.server_name,
+            "host-header": self.host_header,
+            "method": found.options and "OPTIONS",
+            "expect": list(self.expect),
+        }
+        return {key: value for key, value in keys.items() if value} | found.rate_limit_keys
+
+    def url(self, address: str, port: int) -> str:
+        return f"{self.scheme}://{f'[{address}]' if ':' in address else address}:{port}{self.path}"
+
+    def describe(self, port: int, why_port: str) -> str:
+        """Return what is checked, or why nothing is. ``why_port`` says how the port was chosen."""
+        if not self.is_usable:
+            return self.coverage
+        every = f" every {QUIET_INTERVAL_S} s" if self.why_slow else ""
+        unknown = ", because its protocol was not detected" if self.is_generic else ""
+        checking = f"checking port {port}{every} {self.method}{unknown}"
+        return ". ".join(filter(None, (checking, why_port)))
+
+
+CONNECT = ServiceCheck(
+    "tcp",
+    "by connecting",
+    coverage=f"A hung server, or a failed one behind a proxy, would stay in DNS; {_SET_EXCHANGE}",
+)
+UNRESPONSIVE = ServiceCheck(
+    "tcp",
+    "by connecting",
+    coverage="the servers accept connections but never respond, so they may be hung: restart the "
+    "service and run dnslb init again. If this is normal for the service, and it is not MySQL or "
+    "MariaDB, add tcp://ADDRESS:PORT endpoints by hand",
+    is_usable=False,
+)
+"""The result for silent servers. A hung MySQL server looks the same, and after its recovery it
+would block this host for a check that only connects.
+"""
+HALF_CLOSE = ServiceCheck(
+    "tcp",
+    "by half-closing a connection and waiting for the server to close its side",
+    MAY_BE_LOGGED,
+    send=END_OF_INPUT,
+    coverage=f"A failed server behind a proxy would stay in DNS; {_SET_EXCHANGE}",
+)
+TLS = ServiceCheck(
+    "tls",
+    "with a TLS handshake",
+    MAY_BE_LOGGED,
+    coverage="If this is a TLS proxy, a failed service behind it would stay in DNS; "
+    f"{_SET_EXCHANGE}",
+)
+DNS = ServiceCheck(
+    "dns",
+    "with a DNS query for a random name",
+    "each query can add an entry to a cache",
+    tip="To also detect a missing zone or failing recursion, write each endpoint as "
+    "dns://ADDRESS/NAME",
+)
+DNS_BY_NAME = ServiceCheck(
+    "dns",
+    "with a DNS query for this name, since the servers return SERVFAIL for unknown names",
+    coverage="A failed server behind a cache stays in DNS until the cached response expires",
+)
+POSTGRES = ServiceCheck("postgres", "with a PostgreSQL startup message")
+POOLED_POSTGRES = replace(
+    POSTGRES,
+    why_slow="the pooler logs each check",
+    coverage=POSTGRES_POOLER[0].upper() + POSTGRES_POOLER[1:],
+)
+_MYSQL = ServiceCheck("mysql", "with a MySQL login")
+_REFUSED_MYSQL = replace(
+    _MYSQL,
+    coverage="If the login is rejected, a hung server (or a failed one behind a proxy) stays in "
+    f"DNS for up to 5 minutes; {MYSQL_ACCOUNT}",
+)
+_MYSQL_WITH_ERROR = replace(
+    _MYSQL,
+    coverage="The login ends with an error that an account does not resolve, such as a demand for "
+    "TLS, so a hung server stays in DNS for up to 5 minutes; an exec check can log in fully",
+)
+_POOLED_MYSQL = replace(
+    _MYSQL,
+    coverage="Only the pooler (ProxySQL or MaxScale) is checked, and a hang takes up to 5 minutes "
+    "to detect; to check the database, use an exec check that runs a query",
+)
+_TUNNELED_MYSQL = replace(
+    CONNECT,
+    coverage="this is MySQL behind a TLS tunnel. dnslb cannot log in through the tunnel, and "
+    "checks without a login would make MySQL block the tunnel's host. Instead, "
+    f"{EXEC_ADVICE}",
+    is_usable=False,
+)
+_IMAP = ServiceCheck("imap", "by its IMAP greeting", LOGGED, coverage=_MAIL_PROXY)
+_SMTP = ServiceCheck("smtp", "by its SMTP greeting", LOGGED, coverage=_MAIL_PROXY)
+_SSH = ServiceCheck("ssh", "by its SSH greeting", LOGGED)
+SERVER_FIRST: Mapping[int, ServiceCheck] = {
+    22: _SSH,
+    25: _SMTP,
+    143: _IMAP,
+    587: _SMTP,
+    3306: _REFUSED_MYSQL,
+}
+"""The checks for well-known ports whose servers send a greeting."""
+
+
+class Request(NamedTuple):
+    """A harmless request that identifies a server which waits for its client to speak first."""
+
+    text: str
+    response: re.Pattern[bytes]
+    """Matches a response from the kind of server that this request identifies.
+
+    The text of the capture group, if there is one, becomes the check's ``expect-text``.
+    """
+    check: ServiceCheck
+    """The check for that kind of server without TLS."""
+    ports: tuple[int, ...] = ()
+    """The well-known ports on which the service runs without TLS."""
+    tls_ports: tuple[int, ...] = ()
+
+    def check_for(self, response: bytes, *, is_tls: bool) -> ServiceCheck | None:
+        """Return the check for a server that sent ``response``; None for another kind of server."""
+        if (match := self.response.match(response)) is None:
+            return None
+        if not is_tls and self.check.scheme != "tcp":
+            return self.check
+        expected = match[1].decode() if match.lastindex else ""
+        return replace(self.check, scheme="tcp", send=self.text, expect_text=expected)
+
+
+PING = Request(
+    "PING\r\n",
+    re.compile(rb"(\+PONG)|-(?:NOAUTH|NOPERM|LOADING|DENIED|MASTERDOWN|BUSY)"),
+    ServiceCheck(
+        "redis",
+        "with a Redis PING",
+        tip="The check does not detect a wrong replication role, unless you set role",
+    ),
+    (6379, 26379),  # 26379 is Redis Sentinel
+    (6380,),
+)
+VERSION = Request(
+    "version\r\n",
+    re.compile(rb"(VERSION) "),
+    ServiceCheck(
+        "tcp", "with a memcached version request", send="version\r\n", expect_text="VERSION"
+    ),
+    (11211,),
+)
+# A query for the root's NS records, with the id "lb" and EDNS version 1. The response is
+# BADVERS (RFC 6891 6.1.3), which has no TTL, so caches do not store it.
+DNS_OVER_TCP = Request(
+    "\0\x1clb\0\0\0\x01\0\0\0\0\0\x01\0\0\x02\0\x01\0\0)\x04\0\0\x01\0\0\0\0",
+    re.compile(rb"..(lb)[\x80-\xff]", re.DOTALL),
+    ServiceCheck("tcp", "with a DNS query"),
+    tls_ports=(853,),
+)
+REQUESTS = (
+    PING,  # first, so that Redis never receives another request
+    Request(
+        postgres.STARTUP.decode(),
+        re.compile(rb"[RE]\0\0"),
+        POSTGRES,
+        (5432, 6432),  # 6432 is PgBouncer
+    ),
+    Request(
+        mqtt.CONNECT.decode(),
+        re.compile(rb"( \x02)[\0\x01]"),
+        ServiceCheck("mqtt", "with an MQTT CONNECT", LOGGED),
+        (1883,),
+        (8883,),
+    ),
+    # A compare of the root entry's objectClass (RFC 4511 4.10). Unlike a bind, it is valid text.
+    Request(
+        "0\x1b\x02\x01\x01n\x16\x04\x000\x12\x04\x0bobjectClass\x04\x03top",
+        re.compile(rb"0.{1,5}(\x02\x01\x01o)", re.DOTALL),
+        ServiceCheck("ldap", "with an anonymous LDAP request"),
+        (389,),
+        (636,),
+    ),
+    DNS_OVER_TCP,
+    VERSION,
+)
+"""The requests in the order in which they are tried."""
+ANY_RESPONSE = ServiceCheck(
+    "tcp",
+    "with a generic request",
+    MAY_BE_LOGGED,
+    VERSION.text,
+    coverage="Any response counts as healthy; for a web server, use http:// or https:// endpoints",
+    is_generic=True,
+)
+HTTP = ServiceCheck("http", "over HTTP", MAY_BE_LOGGED, path="/", tip="")
+TLS_PORTS = frozenset({443, 465, 993, 995, 5061, 5671}.union(*(r.tls_ports for r in REQUESTS)))
+_FIRST_WORD = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')
+
+
+def check_for_port(port: int) -> ServiceCheck:
+    """Return the check for a port that has not been probed."""
+    if port == DNS_PORT:
+        return DNS
+    for request in REQUESTS:
+        if port in request.ports:
+            return request.check
+    return SERVER_FIRST.get(port, CONNECT)
+
+
+def check_for_greeting(sample: Sample, port: int, *, is_tls: bool) -> ServiceCheck | None:
+    """Return the check for a server that speaks first; None if its greeting has no fixed text."""
+    greeting = sample.data
+    if mysql.is_greeting(greeting):
+        return _TUNNELED_MYSQL if is_tls else _check_for_mysql(sample)
+    if not is_tls:
+        if greeting.startswith(b"SSH-"):
+            return _SSH
+        if greeting.startswith(b"* OK"):
+            return _IMAP
+        if greeting.startswith(b"220") and (b"SMTP" in greeting or SERVER_FIRST.get(port) is _SMTP):
+            return _SMTP
+    if word := _FIRST_WORD.match(greeting):
+        check = ServiceCheck("tcp", "by its greeting", MAY_BE_LOGGED, expect_text=word[0].decode())
+        is_mail = word[0] in (b"* OK", b"+OK") or b"SMTP" in greeting
+        return replace(check, coverage=_MAIL_PROXY) if is_mail else check
+    return None
+
+
+def _check_for_mysql(sample: Sample) -> ServiceCheck:
+    if re.search(rb"(?i)proxysql|maxscale", sample.data + sample.login_error):
+        return _POOLED_MYSQL
+    if sample.login is None or sample.login == mysql.REFUSED:
+        return _REFUSED_MYSQL
+    if sample.login.reason.kind == "service-error":
+        return _MYSQL_WITH_ERROR
+    # If no account may connect from this host, MySQL sends an error instead of its greeting.
+    return replace(_MYSQL, why_slow=LOGGED) if sample.login_error else _MYSQL

@@ -1,0 +1,316 @@
+"""Chooses the health check for a service on a given port, by probing its servers.
+
+The port only decides what is tried first. In order of preference, the check waits for a greeting,
+sends a request of a known protocol, sends any line that gets a response, sends FIN, or only
+connects. The first three also work inside TLS, and pass through a proxy to the service behind it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import TypeVar
+
+import trio
+
+from dnslb.cli.init.probes import service_check_presets as catalog
+from dnslb.cli.init.probes.service_check_presets import (
+    CONNECT,
+    DNS,
+    DNS_PORT,
+    Request,
+    ServiceCheck,
+)
+from dnslb.cli.init.probes.web_probe import WebProber
+from dnslb.model.balancers.auto_checks import ANY_RESPONSE, AutoCheck
+from dnslb.model.balancers.endpoint_input_parsing import read_url
+from dnslb.model.checks.http_options import HttpOptions
+from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
+from dnslb.model.checks.service_protocols import service_named
+from dnslb.sources.prober.checks import dns
+from dnslb.sources.prober.checks.diagnosis.service_detection import (
+    Sample,
+    ask_server,
+    sample_response,
+)
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.services import postgres
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.result import SUCCESS, CheckResult
+
+GREETING_S = 2.0
+LATE_GREETING_S = 7.0
+"""The last wait for a greeting. It outlasts a server's reverse lookup that times out after 5 s."""
+RESPONSE_S = 1.5
+TIMEOUT_S = 2.0
+SERVERS_MAX = 5
+"""The number of a name's servers that are probed."""
+_HTTP_STATUS = re.compile(rb"HTTP/1\.[01] ([1-5]\d\d)")
+_HTML = re.compile(rb"\s*<(?:!doctype html|html|head|body|title|h1)", re.IGNORECASE)
+_HTTP_PROBE = "HEAD / HTTP/1.0\r\n\r\n"
+"""A request that is safe for any server: it has no Host header, which Redis logs as an attack."""
+
+T = TypeVar("T")
+
+
+async def choose_check(
+    name: str, addresses: Sequence[str], port: int, path: str, web: WebProber
+) -> ServiceCheck:
+    """Probe the servers of ``name`` on ``port``, and return the best check that works.
+
+    ``path`` is the URL path that the operator chose, if any.
+    """
+    servers = _Servers(name, addresses[:SERVERS_MAX], port)
+    check = await _detect_protocol(servers)
+    if check.scheme in HTTP_PORTS:
+        return await servers.find_application(check, path, web)
+    if path and check.is_usable:
+        why = f"{path} cannot be checked, because dnslb got no HTTP response on port {port}"
+        return replace(
+            check, coverage=". ".join(filter(None, (why, check.coverage))), is_usable=False
+        )
+    return check
+
+
+async def _detect_protocol(servers: _Servers) -> ServiceCheck:
+    port = servers.port
+    if port == DNS_PORT and (found := await servers.find_dns()):
+        return found
+    usual = catalog.check_for_port(port)
+    is_client_first = usual is not CONNECT and port not in catalog.SERVER_FIRST
+    wait_s = 0.0 if is_client_first or port in catalog.TLS_PORTS else GREETING_S
+    greetings = await servers.sample("", wait_s)
+    if not greetings:
+        if usual is not CONNECT or port in catalog.TLS_PORTS:
+            # Guess from the port: the servers may only be down for now.
+            guess = (
+                f"{usual.method} (guessed from the port number, because no server accepts "
+                "connections)"
+            )
+            return replace(usual, method=guess)
+        coverage = (
+            f"no server accepts TCP connections on port {port}; start the service and run "
+            f"dnslb init again. {catalog.UDP_ADVICE}"
+        )
+        return await servers.find_dns() or replace(CONNECT, coverage=coverage, is_usable=False)
+    if found := await servers.find_by_greeting(greetings):
+        return found
+    if port in catalog.SERVER_FIRST:
+        return usual  # Trust the well-known port: the greeting may just be slow.
+    if any(one.data for one in greetings):
+        return await servers.confirm(catalog.HALF_CLOSE) or CONNECT
+    return await _check_for_silent_servers(servers)
+
+
+async def responds_to_dns(addresses: Sequence[str]) -> bool:
+    """Return whether any of the addresses is that of a name server."""
+    results = await _Servers("", addresses[:SERVERS_MAX], DNS_PORT).run(DNS)
+    return SUCCESS in results or dns.SERVER_FAILURE in results
+
+
+async def _check_for_silent_servers(servers: _Servers) -> ServiceCheck:
+    """Return the check for servers that accept connections but have sent no greeting."""
+    usual = [one for one in catalog.REQUESTS if servers.port in one.ports]
+    if found := await servers.find_by_request(usual):
+        return found
+    encrypted = replace(servers, is_tls=True)
+    handshakes = await encrypted.run(encrypted.adapt(catalog.TLS))
+    # A TLS check would withdraw every server whose certificate this machine does not trust.
+    if rejected := list(filter(_is_certificate_error, handshakes)):
+        plain = await servers.confirm(catalog.HALF_CLOSE) or CONNECT
+        coverage = (
+            f"{plain.coverage.partition('; ')[0]}. The TLS handshake failed "
+            f"({rejected[0].message}); to check the service inside TLS, use tls:// and set ca, "
+            "server-name, and send or expect-text"
+        )
+        return replace(plain, coverage=coverage, why_slow=catalog.MAY_BE_LOGGED)
+    if SUCCESS in handshakes:
+        usual = [one for one in catalog.REQUESTS if servers.port in one.ports + one.tls_ports]
+        return (
+            await encrypted.find_by_request(usual)
+            or await encrypted.find_by_greeting(await encrypted.sample("", GREETING_S))
+            or await encrypted.find_any_exchange()
+            or encrypted.adapt(catalog.TLS)
+        )
+    return (
+        await servers.find_any_exchange()
+        # Rule out a slow MySQL server, which would block this host for either check below.
+        or await servers.find_by_greeting(await servers.sample("", LATE_GREETING_S))
+        or await servers.confirm(catalog.HALF_CLOSE)
+        or catalog.UNRESPONSIVE
+    )
+
+
+def _is_certificate_error(result: CheckResult) -> bool:
+    return result.reason.kind in ("certificate", "certificate-name", "certificate-expired")
+
+
+@dataclass(frozen=True)
+class _Servers:
+    """The servers of one name on one port. Each probe goes to all of them concurrently."""
+
+    name: str
+    addresses: Sequence[str]
+    port: int
+    is_tls: bool = False
+    """Whether the probes run inside TLS."""
+    trust: TrustStore = field(default_factory=TrustStore)
+
+    async def find_dns(self) -> ServiceCheck | None:
+        results = await self.run(DNS)
+        if dns.SERVER_FAILURE in results and SUCCESS not in results:
+            return await self.confirm(replace(catalog.DNS_BY_NAME, path=f"/{self.name}"))
+        return DNS if SUCCESS in results else None
+
+    async def find_by_greeting(self, samples: Sequence[Sample]) -> ServiceCheck | None:
+        """Return the check for the servers' greetings; None if they have no text in common."""
+        found = (catalog.check_for_greeting(one, self.port, is_tls=self.is_tls) for one in samples)
+        checks = list(filter(None, found))
+        if len({one.expect_text for one in checks}) != 1:
+            return None
+        return await self.confirm(checks[0]) if checks[0].expect_text else checks[0]
+
+    async def find_by_request(self, requests: Sequence[Request]) -> ServiceCheck | None:
+        """Return the check for the first of ``requests`` that gets its protocol's response."""
+        for request in requests:
+            samples = await self.sample(request.text, RESPONSE_S)
+            for sample in samples:
+                if check := request.check_for(sample.data, is_tls=self.is_tls):
+                    return await self._refine(check, request)
+                # Send Host only to a server that has responded in HTTP: Redis logs it as an attack.
+                if _HTTP_STATUS.match(sample.data):
+                    return self._http()
+            # Python's http.server takes junk for HTTP/0.9, and sends a page without a status line.
+            if any(_HTML.match(one.data) for one in samples) and await self._responds_to_http():
+                return self._http()
+            if late := await self.find_by_greeting([one for one in samples if one.login]):
+                return late
+        return None
+
+    async def find_any_exchange(self) -> ServiceCheck | None:
+        """Try all known protocols, and then whether the servers respond to text at all."""
+        if found := await self.find_by_request(catalog.REQUESTS):
+            return found
+        # A web server may ignore a malformed request, or reject it without a status line.
+        if await self._responds_to_http():
+            return self._http()
+        return await self.confirm(catalog.ANY_RESPONSE)
+
+    async def _responds_to_http(self) -> bool:
+        samples = await self.sample(_HTTP_PROBE, RESPONSE_S)
+        return any(_HTTP_STATUS.match(one.data) for one in samples)
+
+    async def _refine(self, check: ServiceCheck, request: Request) -> ServiceCheck:
+        """Return the check for a recognized protocol, given what else the servers reveal."""
+        if check is catalog.POSTGRES:
+            monitors = self._monitors(CONNECT)
+            if any(await _each(monitors, lambda m: ask_server(m, postgres.is_pooler, TIMEOUT_S))):
+                return catalog.POOLED_POSTGRES
+            asks = postgres.asks_for_password
+            if False in await _each(monitors, lambda m: ask_server(m, asks, TIMEOUT_S)):
+                return replace(check, why_slow=catalog.LOGGED)
+        elif request.check is catalog.POSTGRES:
+            coverage = (
+                "If a pooler such as PgBouncer is in front of the database, only the pooler is "
+                "checked"
+            )
+            check = replace(check, coverage=coverage)
+        elif request is catalog.DNS_OVER_TCP and not self.is_tls:
+            return await self.find_dns() or check  # DNS over TCP: clients mostly use UDP
+        return self.adapt(check)
+
+    def _http(self) -> ServiceCheck:
+        scheme = "https" if self.is_tls else "http"
+        host = f"www{self.name[1:]}" if self.name.startswith("*.") else self.name
+        host += f":{self.port}" if self.port != HTTP_PORTS[scheme] else ""
+        return replace(
+            catalog.HTTP, scheme=scheme, method=f"over {scheme.upper()}", host_header=host
+        )
+
+    async def find_application(
+        self, check: ServiceCheck, path: str, web: WebProber
+    ) -> ServiceCheck:
+        """Return the HTTP check ``check`` with the request that best reaches the application."""
+        results = await self.run(CONNECT)
+        responding = [one for one, got in zip(self.addresses, results, strict=True) if got.healthy]
+        way = AutoCheck("https" if check.scheme == "https" else "http", self.port)
+        found = await web.find_application(
+            check.host_header, way, responding or self.addresses, path
+        )
+        found = found.as_single_request()
+        if found.options is not None:
+            return replace(check, path=found.options.path, expect=ANY_RESPONSE, application=found)
+        check = replace(
+            check, path=found.health.path if found.health else path or "/", application=found
+        )
+        results = await self.run(check)
+        if any(one.healthy for one in results):
+            return check
+        # A missing page is healthy only if dnslb chose it, not if the operator mistyped a path.
+        statuses = {one.reason.status for one in results} - ({403, 404} if path else set())
+        if status := min((one for one in statuses if 300 <= one < 500), default=0):
+            return replace(check, expect=(200, 299, status, status))
+        why = f"GET {check.path} fails on every server ({results[0].message})"
+        return replace(
+            check,
+            coverage=f"{why}; give a path that works, as in {self.name}:{self.port}/PATH",
+            is_usable=False,
+        )
+
+    def adapt(self, check: ServiceCheck) -> ServiceCheck:
+        """Return ``check`` as a ``tls`` check if the probes run inside TLS."""
+        if not self.is_tls:
+            return check
+        return replace(
+            check,
+            scheme="tls",
+            method=check.method if check is catalog.TLS else f"{check.method} inside TLS",
+            why_slow=check.why_slow or catalog.MAY_BE_LOGGED,
+            server_name=self.name,
+        )
+
+    async def confirm(self, check: ServiceCheck) -> ServiceCheck | None:
+        """Return ``check``, adapted to TLS if necessary, if any server passes it."""
+        check = self.adapt(check)
+        return check if SUCCESS in await self.run(check) else None
+
+    async def run(self, check: ServiceCheck) -> list[CheckResult]:
+        context = CheckContext(self.trust, (self.name,))
+        return await _each(self._monitors(check), lambda one: check_once(one, context))
+
+    async def sample(self, request: str, wait_s: float) -> list[Sample]:
+        """Send ``request``, and return the first data from each server that is reachable."""
+        trust = self.trust if self.is_tls else None
+        samples = await _each(
+            self._monitors(self.adapt(CONNECT)),
+            lambda one: sample_response(one, request.encode(), wait_s, trust),
+        )
+        return [one for one in samples if one is not None]
+
+    def _monitors(self, check: ServiceCheck) -> list[Monitor]:
+        return [
+            Monitor.from_url(
+                read_url(check.url(address, self.port)),
+                timeout_s=TIMEOUT_S,
+                service=service_named(check.scheme),
+                host_header=check.host_header or None,
+                send=check.send,
+                expect_text=check.expect_text,
+                http=HttpOptions(server_name=check.server_name) if check.server_name else None,
+            )
+            for address in self.addresses
+        ]
+
+
+async def _each(monitors: Sequence[Monitor], probe: Callable[[Monitor], Awaitable[T]]) -> list[T]:
+    """Probe all monitors concurrently, and return the results in their order."""
+    results: dict[Monitor, T] = {}
+
+    async def run(monitor: Monitor) -> None:
+        results[monitor] = await probe(monitor)
+
+    async with trio.open_nursery() as nursery:
+        for monitor in monitors:
+            nursery.start_soon(run, monitor)
+    return [results[monitor] for monitor in monitors]

@@ -1,0 +1,107 @@
+"""``dnslb fence reset``: removes an ownership marker whose writer is permanently gone."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from dnslb.cli.framework.arguments import Arguments, parse_arguments
+from dnslb.cli.framework.help_pages import FENCE_RESET
+from dnslb.cli.framework.options import ALL, YES
+from dnslb.cli.framework.provider_access import (
+    load_command_config,
+    prompt_operator,
+    sole_provider_config_for,
+    with_provider,
+)
+from dnslb.cli.zones.markers import (
+    WORK_S_MAX,
+    apply_to_zones,
+    describe_marker,
+    format_zone_count,
+    format_zone_list,
+    parse_zone_name,
+    read_configured_markers,
+    read_zone_marker,
+    remove_marker,
+    wants_all_zones,
+)
+from dnslb.errors import DnslbError, InvalidValue
+from dnslb.model.names import to_qualified_name
+
+USAGE = FENCE_RESET.usage
+AFTER_RESET = (
+    "Without a marker, {} claimed by the next instance that writes there, whatever its owner "
+    "id. Make sure that only the intended installation is running."
+)
+
+
+def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
+    """Run ``dnslb fence reset``, and return 0 if the zone has no marker afterwards.
+
+    Raises `DnslbError` if the operator does not confirm or the provider fails.
+    """
+    if argv[:1] != ["reset"]:
+        raise DnslbError(f"unknown or missing subcommand of 'dnslb fence'\nusage: {USAGE}")
+    wanted = parse_arguments(argv[1:], (YES, ALL), USAGE)
+    if wants_all_zones(wanted, USAGE):
+        return _reset_all(wanted, environ)
+    zone = parse_zone_name(wanted.single_positional("zone", USAGE))
+    config = sole_provider_config_for(load_command_config(wanted.flags, environ), zone)
+    held = with_provider(config, partial(read_zone_marker, config, zone), limit_s=WORK_S_MAX)
+    if held is None:
+        print(f"{zone} has no ownership marker: there is nothing to reset.")
+        return 0
+    print(held if isinstance(held, str) else describe_marker(zone, held))
+    print(AFTER_RESET.format(f"{zone} is"))
+    if not wanted[YES]:
+        typed = prompt_operator("To remove the marker, type the name of the zone", "--yes")
+        if not _names_zone(typed, zone):
+            raise DnslbError(
+                f"not confirmed: you typed {typed!r} instead of {zone}; nothing was changed"
+            )
+    with_provider(config, lambda at, _: remove_marker(config, zone, held, at), limit_s=WORK_S_MAX)
+    print(f"Removed the ownership marker of {zone}.")
+    return 0
+
+
+def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
+    """Remove the markers with our owner id from all configured zones.
+
+    Returns 0 if all were removed, else 1. Raises `DnslbError` if the operator does not confirm.
+    """
+    config = load_command_config(wanted.flags, environ)
+    survey = read_configured_markers(config)
+    if foreign := survey.with_owner(lambda owner: owner != config.owner_id):
+        print(
+            f"Skipping {format_zone_count(foreign)} with another owner id: "
+            f"{format_zone_list(foreign)}."
+        )
+    ours = survey.with_owner(lambda owner: owner == config.owner_id)
+    if not ours:
+        survey.require_complete()
+        print(
+            f"No zone has a marker with your owner id ({format_zone_count(survey.held)} "
+            "checked): there is nothing to reset."
+        )
+        return 0
+    print(f"Found {format_zone_count(ours)} with our ownership marker: {format_zone_list(ours)}.")
+    print(AFTER_RESET.format("a zone is"))
+    if not wanted[YES]:
+        typed = prompt_operator(
+            f"To remove the markers, type the number of zones ({len(ours)})", "--yes"
+        )
+        if typed != str(len(ours)):
+            raise DnslbError(
+                f"not confirmed: you typed {typed!r} instead of {len(ours)}; nothing was changed"
+            )
+    done = apply_to_zones(config, ours, remove_marker)
+    print(f"Removed the ownership marker from {done} of {format_zone_count(ours)}.")
+    return int(bool(survey.troubles) or done < len(ours))
+
+
+def _names_zone(typed: str, zone: str) -> bool:
+    try:
+        return to_qualified_name(typed) == zone
+    except InvalidValue:
+        return False

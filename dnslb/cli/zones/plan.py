@@ -1,0 +1,552 @@
+"""``dnslb plan``: shows which DNS records would change now and why, without changing anything.
+
+It runs the daemon in dry-run mode on a copy of the stored state, until all endpoints are checked
+and all zones read. It writes only to a temporary directory, so it is safe to run beside the daemon.
+With ``--apply ID``, the running daemon makes the changes (`plan_apply`).
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import shutil
+import sys
+import tempfile
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import islice
+from pathlib import Path
+
+import trio
+
+from dnslb.advice.long_ttl import LONG_TTL
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.legacy_text import without_dry_run
+from dnslb.api.messages import Attention, Change
+from dnslb.cli.check.provider_readonly import (
+    ProviderFinding,
+    check_marker_owner,
+    check_untested_precondition,
+)
+from dnslb.cli.framework.arguments import parse_arguments
+from dnslb.cli.framework.async_runner import run_async
+from dnslb.cli.framework.help_pages import PLAN
+from dnslb.cli.framework.options import APPLY, CHECK, JSON
+from dnslb.cli.framework.provider_access import load_required_config
+from dnslb.cli.zones.plan_apply import (
+    apply_advice,
+    apply_plan,
+    explain_plan_difference,
+    fetch_leader_changes,
+    format_plan_differences,
+    net_changes,
+    plan_id,
+    validate_plan_id,
+)
+from dnslb.config.config import Config
+from dnslb.config.validation import find_pitfalls
+from dnslb.control.serializers import change_message
+from dnslb.daemon.instance import Instance
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
+from dnslb.decide.status.explanations import join_limited, plural
+from dnslb.election.kubernetes.state_store import NOTICE as STATE_UNREADABLE
+from dnslb.election.raft.storage.sqlite_store import copy_store
+from dnslb.errors import DnslbError, ProviderError
+from dnslb.model.balancers.auto_checks import is_page_check
+from dnslb.model.dns.readiness import RELOAD_UNTESTED
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import NOT_READY, Status, StatusAlert
+
+USAGE = PLAN.usage
+LOOK_S_MAX = 300.0
+SETTLE_S_MAX = 30.0
+STATE_RETRY_S = 5.0
+"""How long a failure to read the stored state may last before it is reported."""
+DEAD_MAX = 20
+_SLACK_S = 0.5
+_SHOWN_FIELDS = ("zone", "name", "type", "before", "after", "ttl")
+_DRY_RUN_ALERT_KIND = Kind.DRY_RUN_VOTER
+"""The kind of the alert that a voter is in dry-run mode.
+
+``dnslb plan`` hides it, because the only instance in dry-run mode is the command's own temporary
+one.
+"""
+_OPEN_STATES = ("pending", "held")
+_Problem = tuple[str, str, str]
+"""The severity, subject and message of a problem."""
+
+
+class _WriteDenied(ProviderFinding):
+    """A finding that the provider would deny a write.
+
+    Findings that a zone has another owner do not use this class.
+    """
+
+
+def run(
+    argv: Sequence[str], *, requires_readiness: bool = False, shown_names: Mapping[str, str] = {}
+) -> int:
+    """Run ``dnslb plan``, and return 0 if nothing would change in DNS or 2 if something would.
+
+    Raises `DnslbError` on any error. It also counts as an error if something could not be checked,
+    or if ``--apply`` did not apply the plan. With ``requires_readiness``, so does a name that could
+    not fail over. ``shown_names`` maps temporary files to the names that warnings use for them.
+    """
+    given = parse_arguments(argv, (JSON, CHECK, APPLY), USAGE, leaves_mistakes=True)
+    given.reject_unknown_flags()
+    as_json, wanted = given[JSON], given[APPLY]
+    if wanted is not None:
+        validate_plan_id(wanted)
+        if as_json or given[CHECK]:
+            raise DnslbError(
+                f"{'--json' if as_json else '--check'} cannot be combined with --apply, which "
+                "reports its result in the exit code"
+            )
+    config = load_required_config(given.flags, os.environ)
+    for warning in map(str, config.warnings):
+        for file, name in shown_names.items():
+            warning = warning.replace(file, name)  # noqa: PLW2901
+        print(f"dnslb: warning: {warning}", file=sys.stderr)
+    if not config.provider_configs:
+        raise DnslbError("no provider is configured, so nothing can change in DNS")
+    if config.local_agent is None:
+        return _plan_from_daemon(config, as_json, wanted, is_check=given[CHECK])
+    if wanted is not None:
+        return _apply(config, wanted)
+    status, refusals = _plan_locally(config)
+    code = _print_plan_json(status, refusals) if as_json else _print_plan(status, refusals, config)
+    if requires_readiness:
+        _check_readiness(status, refusals)
+    if given[CHECK]:
+        _fail_if_critical(_all_problems(status, refusals))
+    return code
+
+
+def _fail_if_critical(problems: Iterable[_Problem]) -> None:
+    """Raise `DnslbError` with the first critical problem, if there is one."""
+    if found := [sentence for severity, _, sentence in problems if severity == "critical"]:
+        more = f" (and {plural(len(found) - 1, 'more critical problem')})" if found[1:] else ""
+        raise DnslbError(f"--check failed: {found[0]}{more}")
+
+
+def _check_readiness(status: Status, refusals: list[ProviderFinding]) -> None:
+    """Raise `DnslbError` if a name could not fail over. The plan has already shown why."""
+    step = "(see above); fix the cause, then check again with dnslb plan"
+    for row in status.attention:
+        if row.kind == NOT_READY:
+            raise DnslbError(f"{row.subject} cannot fail over {step}")
+    for finding in refusals:
+        if isinstance(finding, _WriteDenied):
+            raise DnslbError(f"names in {finding.subject} cannot fail over {step}")
+
+
+def _apply(config: Config, wanted: str) -> int:
+    """Have the running daemon apply the plan ``wanted``, and return 0 once DNS matches it.
+
+    If the daemon's plan differs, print the differences and raise `DnslbError`.
+    """
+    theirs = run_async(partial(apply_plan, config, wanted))
+    if theirs is None:
+        return 0
+    print(
+        f"dnslb: the running daemon has no plan with the ID {wanted}; computing the current plan",
+        file=sys.stderr,
+    )
+    status, refusals = _plan_locally(config)
+    ours = net_changes(_open_changes(status))
+    if plan_id(ours) != wanted:
+        if _print_plan(status, refusals, config) == 0:
+            print("dnslb: nothing was applied, because no changes are needed", file=sys.stderr)
+            return 0
+        raise _outdated_plan_error(wanted)
+    for line in format_plan_differences(ours, theirs):
+        print(line)
+    why = run_async(partial(explain_plan_difference, config, ours, theirs))
+    raise DnslbError(f"nothing was changed, because the running dnslb has a different plan: {why}")
+
+
+def _outdated_plan_error(wanted: str) -> DnslbError:
+    return DnslbError(
+        f"nothing was changed, because {wanted} is not the ID of the current plan, which is shown "
+        "above"
+    )
+
+
+def _plan_from_daemon(config: Config, as_json: bool, wanted: str | None, *, is_check: bool) -> int:
+    """Show or apply the running daemon's plan, and return the exit code.
+
+    This is used on an instance that runs no health checks, where only the daemon has the agents'
+    reports.
+    """
+    if wanted is not None and run_async(partial(apply_plan, config, wanted)) is None:
+        return 0
+    print(
+        f"dnslb: {config.instance_id} runs no health checks, so the plan below comes from the "
+        "running dnslb and its active configuration",
+        file=sys.stderr,
+    )
+    status, changes = run_async(partial(fetch_leader_changes, config))
+    if status["gate"] is not None:
+        raise DnslbError(f"cannot compute a plan: {status['gate']}")
+    missing = [row["subject"] for row in status["attention"] if row["kind"] == Kind.NO_ZONE]
+    unknown = [zone["name"] for zone in status["zones"] if zone["error"]]
+    if status["unread_names"] > len(missing) and not unknown:
+        raise DnslbError(
+            "the running dnslb has not read all zones yet, so it has no complete plan; see "
+            "dnslbctl status"
+        )
+    noted = (LONG_TTL, RELOAD_UNTESTED)
+    notes = [
+        f"{row['sentence']}; {row['next']}" if row["kind"] == LONG_TTL else row["sentence"]
+        for row in status["attention"]
+        if row["kind"] in noted
+    ]
+    rows = [row for row in status["attention"] if row["severity"] != "info"]
+    problems = [(row["severity"], row["subject"], row["sentence"]) for row in rows]
+    if as_json:
+        code = _print_json(changes, unknown, problems, notes)
+    else:
+        _print_notes(notes)
+        code = _print_daemon_plan(config, rows, changes, unknown)
+    if is_check:
+        _fail_if_critical(problems)
+    if code and wanted is not None:
+        raise _outdated_plan_error(wanted)
+    return code
+
+
+def _print_daemon_plan(
+    config: Config, alerts: list[Attention], changes: list[Change], unknown: list[str]
+) -> int:
+    for row in alerts:
+        if row["kind"] == NOT_READY:
+            print(f"{row['severity']}: {row['sentence']}\n  next: {row['next']}")
+    for change in changes:
+        _print_change(change)
+    if unknown:
+        raise DnslbError(f"cannot determine what would change in {join_limited(unknown, 3)}")
+    if not changes:
+        print("nothing would change")
+        return 0
+    if advice := run_async(partial(apply_advice, config, net_changes(changes))):
+        print(advice)
+    return 2
+
+
+def _plan_locally(config: Config) -> tuple[Status, list[ProviderFinding]]:
+    """Compute the plan in a temporary dry-run daemon, and return its status and findings."""
+    # Warn if other agents vote too. With Raft, an empty list of agents means all voters.
+    if config.agents != (config.instance_id,):
+        print(
+            "dnslb: this plan uses only health checks run from this machine "
+            f"({config.instance_id}); other agents may disagree",
+            file=sys.stderr,
+        )
+    logging.getLogger("dnslb").addHandler(logging.NullHandler())
+    logging.getLogger("dnslb").propagate = False
+    with tempfile.TemporaryDirectory(prefix="dnslb-plan-") as directory:
+        return run_async(partial(_run_dry_instance, _isolated_config(config, Path(directory))))
+
+
+def _isolated_config(config: Config, directory: Path) -> Config:
+    """Return the configuration for a dry run in ``directory`` that shares no state or port with the
+    daemon.
+    """
+    state = directory / "state"
+    state.mkdir(mode=0o700)
+    stored = config.state_dir / "state.json"
+    raft = config.raft
+    if raft is not None:
+        copy_store(raft.directory, state)
+        raft = replace(raft, directory=state)
+    elif stored.exists():
+        shutil.copyfile(stored, state / stored.name)
+    return replace(
+        config,
+        raft=raft,
+        agents=(config.instance_id,),
+        dry_run=True,
+        state_dir=state,
+        control_socket=directory / "plan.sock",
+        healthd=None,
+        port_given=False,
+    )
+
+
+async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFinding]]:
+    """Run an instance until it has settled, and return its status and the writes that would be
+    refused.
+    """
+    instance = Instance(config)
+    refusals: list[ProviderFinding] = []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(instance.run)
+        await _wait_ready(instance)
+        with trio.move_on_after(LOOK_S_MAX):
+            await instance.discovery.wait_answered()
+            await instance.status.wait_value(
+                lambda status: _is_fully_observed(instance.settings, status)
+            )
+            longest = max((lb.policy.up_after_s for lb in config.loadbalancers), default=0.0)
+            await trio.sleep(longest + _SLACK_S)
+            # Wait for the health states to settle, which takes longer on a busy machine and for
+            # endpoints that have been flapping.
+            with trio.move_on_after(SETTLE_S_MAX):
+                await instance.status.wait_value(is_settled)
+            refusals = await _find_write_refusals(instance)
+        status = instance.status.value
+        instance.stop()
+    if status.gate is not None:
+        raise DnslbError(f"cannot compute a plan: {status.gate}")
+    if not _is_fully_observed(instance.settings, status):
+        raise DnslbError(
+            f"timed out after {LOOK_S_MAX:g} s waiting for health checks and zone reads"
+        )
+    return status, refusals
+
+
+async def _wait_ready(instance: Instance) -> None:
+    """Wait for the instance to start.
+
+    Raises `DnslbError` in cases where a daemon would keep retrying.
+    """
+    with trio.move_on_after(LOOK_S_MAX):
+        while True:
+            with trio.move_on_after(STATE_RETRY_S):
+                await instance.ready.wait()
+                return
+            for alert in instance.status.value.attention:
+                if alert.kind == STATE_UNREADABLE and alert.severity == "critical":
+                    raise DnslbError(alert.sentence)
+    raise DnslbError(f"the stored state was not loaded within {LOOK_S_MAX:g} s")
+
+
+async def _find_write_refusals(instance: Instance) -> list[ProviderFinding]:
+    """Find the zones that have another owner or would deny the changes, without writing.
+
+    The result also has notes, which are not errors, on what cannot be tested without a real write.
+    """
+    config, status = instance.config, instance.status.value
+    findings: list[ProviderFinding] = []
+    changing: dict[str, set[str]] = {}
+    for change in status.changes:
+        if change.state in _OPEN_STATES and not _is_blocked(status, change.zone, change.key):
+            changing.setdefault(change.zone, set()).add(change.key.name)
+    for name, view in sorted(status.zones.items()):
+        if not view.error:
+            names = changing.get(name, set())
+            publication = instance.providers.publications[view.provider]
+            # If no name in the zone changes, only write access to the ownership marker is tested.
+            # Skip even that if the zone is already known not to be writable, because the test would
+            # probably report the same problem again.
+            probed = names if names or not view.blockers else None
+            findings += await _find_zone_refusals(name, probed, publication, config.owner_id)
+            if not view.blockers and (
+                found := await check_untested_precondition(publication, name)
+            ):
+                findings.append(_WriteDenied(*found) if found.level == "error" else found)
+    return findings
+
+
+def _is_blocked(status: Status, zone: str, key: RRsetKey) -> bool:
+    return zone in status.zones and key in status.zones[zone].blockers
+
+
+async def _find_zone_refusals(
+    zone: str, names: set[str] | None, publication: ProviderBundle, owner_id: str | None
+) -> list[ProviderFinding]:
+    if publication.fence is not None:
+        finding = await check_marker_owner(publication.fence, zone, owner_id)
+        if finding.level == "error":
+            return [finding]
+    if publication.rehearse is not None and names is not None:
+        try:
+            await publication.rehearse(zone, names)
+        except ProviderError as error:
+            return [_WriteDenied("error", zone, str(error))]
+    return []
+
+
+def _is_fully_observed(settings: Settings, status: Status) -> bool:
+    """Return whether all endpoints are checked, and all zones are read or have failed."""
+    troubled = [row.subject for row in status.attention if row.kind == Kind.ZONE_UNKNOWN]
+    failing = {settings.provider_of(name).name for name in troubled}
+    waiting = _unread_names(status) - _names_in_failed_zones(status)
+    return status.gate is None and all(
+        settings.provider_of(name).name in failing for name in waiting
+    )
+
+
+def is_settled(status: Status) -> bool:
+    """Return whether the status is final enough to show as a plan.
+
+    Every endpoint that passes its check must already count as healthy, unless it has an override.
+    The controller must also have stopped waiting for health reports, which it does at startup and
+    again after a stall of the event loop. That wait does not cover endpoints that are discovered
+    later, or HTTP checks that auto-detection adds, so each of them needs its first check result.
+    A new name with a healthy standby must have finished waiting for its primary.
+    """
+    if any(view.living and view.rule == "unknown" for view in status.loadbalancers.values()):
+        return False
+    ill = (view for view in status.loadbalancers.values() if view.living < view.total)
+    return status.gate is None and not any(
+        (seen.verdict.state == "up" and seen.counts_as != "living" and seen.override is None)
+        or (
+            (view.sources or is_page_check(seen.endpoint.monitor))
+            and not (seen.verdict.ups or seen.verdict.downs)
+        )
+        for view in ill
+        for seen in view.endpoints
+    )
+
+
+def _unread_names(status: Status) -> set[str]:
+    """Return the names whose records have not been read, except those that are in no zone."""
+    missing = {row.subject for row in status.attention if row.kind == Kind.NO_ZONE}
+    views = status.loadbalancers.values()
+    return {view.name for view in views if view.published is None} - missing
+
+
+def _names_in_failed_zones(status: Status) -> set[str]:
+    """Return the names in zones whose latest read failed."""
+    failing = {name for name, zone in status.zones.items() if zone.error}
+    return {view.name for view in status.loadbalancers.values() if view.zone in failing}
+
+
+def _open_changes(status: Status) -> list[Change]:
+    return [change_message(view) for view in status.changes if view.state in _OPEN_STATES]
+
+
+def _problems(status: Status) -> list[StatusAlert]:
+    """Return the warnings and critical alerts to show alongside the changes."""
+    return [
+        row
+        for row in status.attention
+        if row.severity != "info"
+        and not row.kind.startswith("held-")
+        and row.kind != _DRY_RUN_ALERT_KIND
+    ]
+
+
+def _errors(findings: list[ProviderFinding]) -> list[ProviderFinding]:
+    return [finding for finding in findings if finding.level == "error"]
+
+
+def _notes(status: Status, findings: list[ProviderFinding]) -> list[str]:
+    """Return informational notes, which do not affect the exit code."""
+    zones: dict[str, list[str]] = {}
+    for finding in findings:
+        if finding.level != "error":
+            zones.setdefault(finding.sentence, []).append(finding.subject)
+    notes = [f"{row.sentence}; {row.next}" for row in status.attention if row.kind == LONG_TTL]
+    return notes + [f"{join_limited(some, 3)}: {sentence}" for sentence, some in zones.items()]
+
+
+def _print_notes(notes: list[str]) -> None:
+    for note in notes:
+        print(f"info: {note}")
+
+
+def _all_problems(status: Status, refusals: list[ProviderFinding]) -> list[_Problem]:
+    alerts = ((row.severity, row.subject, row.sentence) for row in _problems(status))
+    return [*alerts, *(("critical", one.subject, one.sentence) for one in _errors(refusals))]
+
+
+def _print_plan_json(status: Status, refusals: list[ProviderFinding]) -> int:
+    problems = _all_problems(status, refusals)
+    unknown = sorted(_unread_names(status) | _names_in_failed_zones(status))
+    return _print_json(_open_changes(status), unknown, problems, _notes(status, refusals))
+
+
+def _print_json(
+    changes: list[Change],
+    unknown: list[str],
+    problems: Sequence[_Problem],
+    notes: list[str],
+) -> int:
+    """Print the plan as a JSON object, and return the same exit code as the text output would."""
+    shown = {
+        "id": plan_id(net_changes(changes)) if changes and not unknown else None,
+        "changes": [
+            {
+                **{key: value for key, value in change.items() if key in _SHOWN_FIELDS},
+                "held": change["state"] == "held",
+                "reason": without_dry_run(change["reason"]),
+            }
+            for change in changes
+        ],
+        "unknown": unknown,
+        "problems": [
+            dict(zip(("severity", "subject", "sentence"), problem, strict=True))
+            for problem in problems
+        ],
+        "notes": notes,
+    }
+    print(json.dumps(shown, indent=2))
+    return 1 if unknown else 2 if changes else 0
+
+
+def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config) -> int:
+    open_changes = _open_changes(status)
+    # These were already printed as warnings about the configuration.
+    printed = {(one.kind, name) for name, one in find_pitfalls(config.loadbalancers)}
+    for row in _problems(status):
+        if row.part_of is not None or (row.kind, row.subject) in printed:
+            continue
+        print(f"{row.severity}: {row.sentence}")
+        if "dnslbctl" not in row.next:  # Skip dnslbctl advice, since no daemon may be running.
+            print(f"  next: {row.next}")
+    for finding in _errors(refusals):
+        print(f"critical: {finding}")
+    _print_notes(_notes(status, refusals))
+    _print_unhealthy_endpoints(status)
+    if unread := sorted(_unread_names(status) | _names_in_failed_zones(status)):
+        for change in open_changes:
+            _print_change(change)
+        raise DnslbError(f"cannot determine what would change for {join_limited(unread, 3)}")
+    if empty := [
+        one.name for one in status.loadbalancers.values() if one.sources and not one.total
+    ]:
+        print(f"the plan omits {join_limited(empty, 3)}, for which no endpoints were discovered")
+    refused = {finding.subject for finding in _errors(refusals)}
+    if not open_changes:
+        caveat = f" now, but dnslb cannot update {join_limited(sorted(refused), 3)} (see above)"
+        if not refused:
+            is_critical = any(row.severity == "critical" for row in _problems(status))
+            caveat = " now, but a critical problem remains (see above)" if is_critical else ""
+        print(f"nothing would change{caveat}")
+        return 0
+    for change in open_changes:
+        is_blocked = _is_blocked(status, change["zone"], RRsetKey(change["name"], change["type"]))
+        _print_change(change)
+        if is_blocked or change["zone"] in refused:
+            subject = change["name"] if is_blocked else f"zone {change['zone']}"
+            print(f"  this change is blocked by the problem with {subject} (see above)")
+    if advice := run_async(partial(apply_advice, config, net_changes(open_changes))):
+        print(advice)
+    return 2
+
+
+def _print_unhealthy_endpoints(status: Status) -> None:
+    """Print the unhealthy endpoints with the reason for each."""
+    ill = (view for view in status.loadbalancers.values() if view.living < view.total)
+    dead = ((view.name, e) for view in ill for e in view.endpoints if e.counts_as != "living")
+    for name, seen in islice(dead, DEAD_MAX):
+        address = seen.endpoint.address.removesuffix(".")
+        print(f"{address} ({seen.endpoint.monitor.url}) in {name}: {seen.reason}")
+    if more := sum(1 for _ in dead):
+        print(f"{more} more endpoint{'s are' if more > 1 else ' is'} unhealthy")
+
+
+def _print_change(change: Change) -> None:
+    held = "  held for approval: " if change["state"] == "held" else "  "
+    print(f"{change['name']} {change['type']}  (zone {change['zone']})")
+    for value in change["before"]:
+        print(f"  {'-' if value not in change['after'] else ' '} {value}")
+    for value in change["after"]:
+        if value not in change["before"]:
+            print(f"  + {value}")
+    print(f"{held}{without_dry_run(change['reason'])}")

@@ -1,0 +1,346 @@
+"""``dnslb plan --apply ID``: has the running leader make exactly the changes that a plan showed.
+
+The ID is a digest of all DNS changes in the plan. If the leader's unfinished changes have the same
+digest, its held changes are approved. Each approval identifies a change by its content, so no other
+change can be released, whatever happens in between (`safety.md` 4.6).
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import trio
+
+from dnslb.api.messages import Change, Endpoint, StandingOrder, Status
+from dnslb.api.version import STALE_HEADER
+from dnslb.cli.framework.control_client import DaemonNotRunning, call_control_api
+from dnslb.config.config import Config
+from dnslb.config.load import socket_directories
+from dnslb.decide.status.explanations import join_limited, plural
+from dnslb.errors import CommandRefused, LocalError
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.fingerprint import digest_of
+from dnslb.model.operator_commands import covering_scopes
+
+APPROVALS_MAX = 100
+"""The maximum number of change ids in one approve command."""
+ADVICE_S_MAX = 5.0
+EFFECT_S_MAX = 30.0
+LOOK_AGAIN_S = 0.2
+SHOWN_MAX = 20
+_AUTO_APPLY_NOTE = "it applies these changes automatically, except those that it holds for approval"
+_OPEN_STATES = ("applying", "pending", "held")
+_ID = re.compile(r"[0-9a-f]{12}")
+_CHANGE_ID = re.compile(r"[0-9a-f]{8}")
+
+
+class NetChange(NamedTuple):
+    """The combined effect of all unfinished changes on one RRset. An empty ``after`` deletes it."""
+
+    zone: str
+    name: str
+    type: str
+    before: tuple[str, ...]
+    after: tuple[str, ...]
+    ttl: int
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        return self[:3]
+
+
+def net_changes(changes: Iterable[Change]) -> tuple[NetChange, ...]:
+    """Merge the unfinished changes into one net change per RRset.
+
+    The leader may have several changes for one RRset: some addresses change immediately, while
+    others are held for approval.
+    """
+    found: dict[tuple[str, str, str], NetChange] = {}
+    for change in sorted((c for c in changes if c["state"] in _OPEN_STATES), key=_effect_order):
+        for rtype, before, after in _split_by_record_type(change):
+            key = (change["zone"], change["name"], rtype)
+            first = found[key].before if key in found else before
+            found[key] = NetChange(*key, first, after, change["ttl"] if after else 0)
+    return tuple(sorted(found.values()))
+
+
+def _effect_order(change: Change) -> int:
+    """Return a sort key for the order in which changes take effect.
+
+    Changes that need no approval come first, then held ones, then held configuration changes.
+    """
+    if change["state"] != "held":
+        return 0
+    return 2 if change["cause"] == "configuration" else 1
+
+
+def _split_by_record_type(change: Change) -> Iterator[tuple[str, tuple[str, ...], tuple[str, ...]]]:
+    """Split a change into (record type, old addresses, new addresses).
+
+    A held configuration change contains both the IPv4 and the IPv6 addresses of a name.
+    """
+    for rtype in MANAGED_RTYPES:
+        before, after = (
+            tuple(value for value in change[side] if rtype_of(value) == rtype)
+            for side in ("before", "after")
+        )
+        if before != after or rtype == change["type"]:
+            yield rtype, before, after
+
+
+def plan_id(changes: Sequence[NetChange]) -> str:
+    """Return the ID of a plan: a digest of its changes, as 12 hex digits."""
+    return digest_of(tuple(map(tuple, changes)), 6).hex()
+
+
+async def apply_advice(config: Config, changes: Sequence[NetChange]) -> str | None:
+    """Return advice on getting the running leader to make these changes, or None if no daemon
+    responds.
+    """
+    socket = _find_socket(config)
+    with trio.move_on_after(ADVICE_S_MAX), suppress(CommandRefused, LocalError):
+        status: Status = (await call_control_api(socket, "/status")).value
+        _check_leader(status)
+        rows: list[Change] = (await call_control_api(socket, "/changes")).value
+        theirs = net_changes(rows)
+        if theirs != tuple(changes):
+            why = await explain_plan_difference(config, changes, theirs)
+            return f"the running dnslb has a different plan: {why}"
+        if (pause := _blocking_pause(changes, status)) is not None:
+            return pause
+        zones = {change.zone for change in changes}
+        if errors := [z["error"] for z in status["zones"] if z["error"] and z["name"] in zones]:
+            return f"the running dnslb cannot apply all of these changes: {errors[0]}"
+        if not (held := [row["id"] for row in rows if row["state"] == "held"]):
+            return "the running dnslb applies these changes automatically"
+        return (
+            f"this plan needs approval ({'held change' if len(held) == 1 else 'held changes'} "
+            f"{join_limited(held)}); repeat this command with --apply {plan_id(changes)}"
+        )
+    return None
+
+
+def _find_socket(config: Config) -> Path:
+    """Return the path of the running daemon's control socket.
+
+    The daemon may run as another user, whose default socket directory differs from ours.
+    """
+    default = config.control_socket
+    others = (place / default.name for place in socket_directories(os.environ))
+    return next((path for path in (default, *others) if os.path.exists(path)), default)
+
+
+async def fetch_leader_changes(
+    config: Config, *, to_write: bool = False
+) -> tuple[Status, list[Change]]:
+    """Fetch the running daemon's status and the leader's unfinished changes.
+
+    Raises `DnslbError` if no daemon is running or there is no usable leader. With ``to_write``, a
+    daemon in dry-run mode is rejected too.
+    """
+    socket = _find_socket(config)
+    try:
+        status: Status = (await call_control_api(socket, "/status")).value
+    except DaemonNotRunning as error:
+        advice = (
+            f"and {_AUTO_APPLY_NOTE}" if to_write else "with --dry-run if it must not write to DNS"
+        )
+        raise LocalError(f"{error}; start it, {advice}") from error
+    if to_write or not status["dry_run"]:
+        _check_leader(status)
+    answer = await call_control_api(socket, "/changes")
+    if why := answer.headers.get(STALE_HEADER.lower()):
+        raise CommandRefused(f"cannot reach the leader, so nothing was changed: {why}")
+    return status, [change for change in answer.value if change["state"] in _OPEN_STATES]
+
+
+async def apply_plan(config: Config, wanted: str) -> tuple[NetChange, ...] | None:
+    """Have the leader apply the plan with the ID ``wanted``, and return None once DNS matches it.
+
+    If the leader's plan differs, change nothing and return the leader's changes. Raises
+    `DnslbError` if the plan cannot be applied.
+    """
+    status, rows = await fetch_leader_changes(config, to_write=True)
+    changes = net_changes(rows)
+    if plan_id(changes) != wanted:
+        return changes
+    if (pause := _blocking_pause(changes, status)) is not None:
+        raise CommandRefused(f"nothing was changed: {pause}")
+    socket = _find_socket(config)
+    held = [change for change in rows if change["state"] == "held"]
+    _check_rejected(held, (await call_control_api(socket, "/overrides")).value)
+    for start in range(0, len(held), APPROVALS_MAX):
+        ids = [change["id"] for change in held[start : start + APPROVALS_MAX]]
+        reason = f"dnslb plan --apply {wanted}"
+        await call_control_api(
+            socket, "/commands", {"kind": "approve", "subjects": ids, "reason": reason}
+        )
+    rows = await _wait_until_applied(socket, changes)
+    for change in changes:
+        print(_describe_outcome(change, rows))
+    return None
+
+
+def validate_plan_id(text: str) -> None:
+    """Raise `CommandRefused` unless ``text`` has the format of a plan ID."""
+    if _ID.fullmatch(text):
+        return
+    hint = f"; to approve a single change, run dnslbctl approve {text}" * bool(
+        _CHANGE_ID.fullmatch(text)
+    )
+    raise CommandRefused(
+        f"--apply takes the ID that dnslb plan prints (12 hex digits), not {text[:40]!r}{hint}"
+    )
+
+
+def _check_leader(status: Status) -> None:
+    leader = status["leader"]
+    if status["dry_run"]:
+        raise CommandRefused(
+            "the running dnslb is in dry-run mode and writes nothing. If you restart it "
+            f"without --dry-run, {_AUTO_APPLY_NOTE}"
+        )
+    if leader is None:
+        raise CommandRefused(
+            "there is no leader, so nothing was changed; see dnslbctl status, and try again"
+        )
+    if status["role"] != "leader" and status["election"] != "raft":
+        raise CommandRefused(
+            "nothing was changed, because this instance is not the leader; apply the plan on the "
+            f"leader, {leader['id']}"
+        )
+
+
+def _blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
+    """Return a message about the pause that blocks any of these changes, or None."""
+    providers = {zone["name"]: zone.get("provider", "") for zone in status["zones"]}
+    names = {s for c in changes for s in covering_scopes(providers.get(c.zone, ""), c.zone, c.name)}
+    for pause in status["pauses"]:
+        if (scope := pause["scope"]) in names:
+            command = f"dnslbctl resume {scope}".rstrip()
+            what = f'DNS updates for {scope or "all names"} (reason "{pause["reason"]}")'
+            return f"{pause['by']} paused {what}; to resume them, run {command}"
+    return None
+
+
+def _check_rejected(held: Iterable[Change], orders: Iterable[StandingOrder]) -> None:
+    """Raise `CommandRefused` if an operator has rejected one of the held changes.
+
+    The operator who applies the plan may not know about the rejection.
+    """
+    rejected = {order["subject"]: order["by"] for order in orders if order["kind"] == "drop"}
+    for change in held:
+        if by := rejected.get(change["id"]):
+            raise CommandRefused(
+                f"nothing was changed, because {by} rejected the change to {change['name']} "
+                f"{change['type']} earlier; to apply it anyway, run dnslbctl approve {change['id']}"
+            )
+
+
+async def _wait_until_applied(socket: Path, changes: Sequence[NetChange]) -> list[Change]:
+    """Wait until the changes are applied, and return the leader's list of changes.
+
+    Raises `CommandRefused` with the reason if one fails or times out.
+    """
+    rows: list[Change] = []
+    left: list[Change] = []
+    with trio.move_on_after(EFFECT_S_MAX):
+        while True:
+            rows = (await call_control_api(socket, "/changes")).value
+            still = {change.key for change in net_changes(rows)} & {c.key for c in changes}
+            names = {name for _, name, _ in still}
+            left = [row for row in rows if row["state"] in _OPEN_STATES and row["name"] in names]
+            if all(row["error"] for row in left):
+                break
+            await trio.sleep(LOOK_AGAIN_S)
+    if left:
+        why = left[0]["error"] or left[0]["reason"]
+        raise CommandRefused(
+            f"the plan is not fully applied yet: the change to {left[0]['name']} "
+            f"{left[0]['type']} is outstanding ({why}); see dnslbctl changes"
+        )
+    return rows
+
+
+def _describe_outcome(change: NetChange, rows: Iterable[Change]) -> str:
+    """Describe an RRset's records after its latest applied change.
+
+    ``rows`` lists the newest first.
+    """
+    what = f"{change.name} {change.type}"
+    done = (r for r in rows if (r["zone"], r["name"], r["type"]) == change.key and r["applied_at"])
+    newest = next(done, None)
+    if newest is None:
+        return f"{what} no longer needs a change"
+    return f"{what} is now {join_limited(newest['after'])}"
+
+
+def format_plan_differences(
+    ours: Sequence[NetChange], theirs: Sequence[NetChange]
+) -> Iterator[str]:
+    """Yield lines that compare our plan with the leader's, for each RRset where they differ."""
+    here, there = ({change.key: change for change in side} for side in (ours, theirs))
+    different = sorted(key for key in here | there if here.get(key) != there.get(key))
+    for key in different[:SHOWN_MAX]:
+        zone, name, rtype = key
+        yield f"{name} {rtype}  (zone {zone})"
+        yield f"  this plan:         {_describe_change(here.get(key))}"
+        yield f"  the running dnslb: {_describe_change(there.get(key))}"
+    if (more := len(different) - SHOWN_MAX) > 0:
+        yield f"and {plural(more, 'more difference')}"
+
+
+def _describe_change(change: NetChange | None) -> str:
+    if change is None:
+        return "no change"
+    return f"{join_limited(change.before)} becomes {join_limited(change.after)} (ttl {change.ttl})"
+
+
+async def explain_plan_difference(
+    config: Config, ours: Sequence[NetChange], theirs: Sequence[NetChange]
+) -> str:
+    """Return the likely reason why the leader's plan differs from ours, with advice."""
+    socket = _find_socket(config)
+    status: Status = (await call_control_api(socket, "/status")).value
+    if status["gate"] is not None:
+        return f"it is not updating DNS yet ({status['gate']})"
+    different = sorted(set(ours) ^ set(theirs))
+    for zone in status["zones"]:
+        if zone["error"] and any(change.zone == zone["name"] for change in different):
+            return f"it has a problem with zone {zone['name']}: {zone['error']}"
+    names = sorted({change.name for change in different})
+    for name in names[:SHOWN_MAX]:
+        if not await _daemon_has_same_endpoints(socket, config, name):
+            return (
+                f"it has a different configuration for {name}; run dnslbctl reload to make it "
+                "reread its configuration file"
+            )
+    return f"it may have different settings or health check results; see dnslbctl why {names[0]}"
+
+
+async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) -> bool:
+    """Return whether the running daemon has the same endpoints for ``name`` as ``config``."""
+    lb = next((lb for lb in config.loadbalancers if lb.name == name), None)
+    plain = set() if lb is None else {server.address for server in lb.visits.servers}
+
+    def key(endpoint: str, address: str, priority: int) -> tuple[str, str, int]:
+        """Return a key for comparing an endpoint in the configuration with one in the daemon.
+
+        For a bare address the key omits the check, because only the daemon knows which check it has
+        auto-detected.
+        """
+        return "" if address in plain else endpoint, address, priority
+
+    wanted = set() if lb is None else {key(e.label, e.address, e.priority) for e in lb.endpoints}
+    try:
+        rows: list[Endpoint] = (await call_control_api(socket, f"/endpoints?lb={name}")).value
+    except CommandRefused:
+        return lb is None
+    known = {key(row["endpoint"], row["address"], row["priority"]) for row in rows}
+    return wanted <= known if lb is not None and lb.sources else wanted == known

@@ -1,0 +1,186 @@
+"""Reads the labels of a group in a targets file, and reports the keys that have no effect.
+
+As in Prometheus, a null or empty label is absent. An ignored key is worth a warning because a lost
+``address`` label publishes the address of the health check, which is often a private one.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+import unicodedata
+from collections.abc import Callable, Mapping
+from typing import NamedTuple, TypeVar
+
+from dnslb.config.syntax.errors import typo_hint
+from dnslb.config.syntax.yaml_nodes import Node, YamlFile
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.endpoint_input_parsing import read_address
+from dnslb.model.balancers.site_names import to_site
+
+_GROUP_KEYS = ("targets", "labels")
+_LABELS = ("address", "priority", "site")
+_ONE_ADDRESS = (
+    "the address label must be a string. To publish a different address at each provider, "
+    'give each provider its own file: endpoints-from = { inside = "/a.json", outside = '
+    '"/b.json" }'
+)
+_TYPO_SIMILARITY_MIN = 0.9
+"""How similar an unknown label must be to one of dnslb's labels to be reported as a typo.
+
+The threshold is high because other programs use labels such as ``size``, ``suite`` and
+``ip_address``.
+"""
+_QUOTED_LENGTH_MAX = 80
+T = TypeVar("T")
+
+
+class TargetWarning(NamedTuple):
+    """A flaw in a targets file that does not prevent its use."""
+
+    text: str
+    """The warning message, starting with the file name and line."""
+    is_ignored: bool
+    """True if the warning is about a part of the file that is ignored; False if it is about a value
+    that was converted and is still used.
+    """
+
+
+Warn = Callable[[TargetWarning], None]
+
+
+class Labels(NamedTuple):
+    """The labels that dnslb uses, with their defaults applied."""
+
+    address: str
+    priority: int
+    site: str
+
+
+class GroupReader:
+    """Reads the groups of one file. Raises `InvalidValue` with the line of an invalid value."""
+
+    def __init__(self, file: YamlFile, warn: Warn) -> None:
+        self._file = file
+        self._warn = warn
+
+    def keys(self, group: Node) -> Mapping[str, Node]:
+        """Return the entries of one group in a targets file, by key, and warn about keys that are
+        ignored.
+        """
+        for key, _ in group.entries or ():
+            name = key.text or ""
+            if name.lower() in _LABELS:
+                self._ignored(key, f"key {_quoted(name)} is ignored here; move it into labels")
+            elif name not in _GROUP_KEYS:
+                hint = (
+                    typo_hint(name.lower(), _GROUP_KEYS) or "; expected the keys targets and labels"
+                )
+                self._ignored(key, f"unknown key {_quoted(name)} is ignored{hint}")
+        return self._by_key(group, _GROUP_KEYS)
+
+    def labels(self, node: Node | None) -> Labels:
+        """Read the value of a group's key ``labels``."""
+        if node is None or node.is_null:
+            return Labels("", 0, "")
+        if node.entries is None:
+            self._ignored(node, "labels is ignored: expected a mapping such as {site: fra}")
+        labels = self._by_key(node, _LABELS)
+        self._report_typos(node, [name for name in _LABELS if name not in labels])
+        if (address := labels.get("address")) is not None and address.entries is not None:
+            raise InvalidValue(f"{self._file.place(address.line)}: {_ONE_ADDRESS}")
+        address, priority, site = (self._scalar(labels, name) for name in _LABELS)
+        return Labels(
+            self.value(address, read_address) if address else "",
+            self.value(priority, _read_priority) if priority else 0,
+            self._site(site) if site else "",
+        )
+
+    def value(self, node: Node, read: Callable[[str], T]) -> T:
+        """Convert a scalar with ``read``, and add its line to any error."""
+        try:
+            return read("" if node.is_null else (node.text or "").strip())
+        except InvalidValue as error:
+            raise InvalidValue(f"{self._file.place(node.line)}: {error}") from error
+
+    def _by_key(self, mapping: Node, used: tuple[str, ...]) -> dict[str, Node]:
+        values: dict[str, Node] = {}
+        for key, value in mapping.entries or ():
+            if (name := key.text or "") in values and name in used:
+                self._ignored(key, f"duplicate key {name!r}; the earlier value is ignored")
+            values[name] = value
+        return values
+
+    def _report_typos(self, labels: Node, absent: list[str]) -> None:
+        for key, value in labels.entries or ():
+            name = key.text or ""
+            word = name[:_QUOTED_LENGTH_MAX].strip().lower()
+            swapped = [one for one in absent if sorted(one) == sorted(word)]
+            if meant := swapped or difflib.get_close_matches(word, absent, 1, _TYPO_SIMILARITY_MIN):
+                self._ignored(key, f"label {_quoted(name)} is ignored; did you mean {meant[0]}?")
+            elif value.entries is not None and name not in _LABELS:
+                text = "its value is a nested mapping; move the nested keys directly under labels"
+                self._ignored(key, f"label {_quoted(name)} is ignored: {text}")
+
+    def _scalar(self, labels: Mapping[str, Node], name: str) -> Node | None:
+        node = labels.get(name)
+        if node is None or node.is_null:
+            return None
+        if node.text is None:
+            place = self._file.place(node.line)
+            raise InvalidValue(f"{place}: expected the label {name} to be a string")
+        return node if node.text.strip() else None
+
+    def _site(self, node: Node) -> str:
+        """Return the site name from a ``site`` label.
+
+        Other programs generate this label, so an invalid name is converted or ignored, never an
+        error.
+        """
+        text = (node.text or "").strip()
+        try:
+            site = to_site(text)
+        except InvalidValue:
+            return self._converted_site(node, text)
+        # Warn about a site that YAML reads as a boolean, but only for true and false. YAML 1.1 also
+        # reads "no" as a boolean, but as a site it may mean Norway.
+        if node.kind == "bool" and site in ("true", "false"):
+            self._converted(
+                node,
+                f"site {text} is a boolean in YAML, and is used as the site name {site!r}; quote "
+                "it to stop this warning",
+            )
+        return site
+
+    def _converted_site(self, node: Node, text: str) -> str:
+        letters = unicodedata.normalize("NFKD", text.casefold())
+        plain = "".join(one for one in letters if not unicodedata.combining(one))
+        try:
+            # Letters without an ASCII form are kept and fail validation, because dropping them
+            # could merge two sites.
+            site = to_site(re.sub(r"[^\w.]+", "-", plain).strip("-"))
+        except InvalidValue:
+            self._ignored(
+                node,
+                f"site {_quoted(text)} is ignored; use at most 63 ASCII letters, digits, dots, "
+                "hyphens and underscores",
+            )
+            return ""
+        self._converted(node, f"site {_quoted(text)} is not a valid name; using {site!r}")
+        return site
+
+    def _ignored(self, node: Node, text: str) -> None:
+        self._warn(TargetWarning(f"{self._file.place(node.line)}: {text}", is_ignored=True))
+
+    def _converted(self, node: Node, text: str) -> None:
+        self._warn(TargetWarning(f"{self._file.place(node.line)}: {text}", is_ignored=False))
+
+
+def _quoted(text: str) -> str:
+    return repr(text[:_QUOTED_LENGTH_MAX])
+
+
+def _read_priority(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and len(text) <= 4 and int(text) <= 1000):
+        raise InvalidValue("expected priority to be a whole number from 0 to 1000")
+    return int(text)

@@ -1,0 +1,118 @@
+"""Reads a service discovery file in the Prometheus ``file_sd`` format (JSON or YAML).
+
+    [{"targets": ["10.1.0.2:8081", "http://10.1.0.3:8081/ready"], "labels": {"priority": "1"}}]
+
+A target without a protocol gets a TCP check. The labels ``address``, ``priority`` and ``site`` act
+like the endpoint keys of the same name; other labels are ignored.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from dnslb.config.file_sd.labels import GroupReader, Warn
+from dnslb.config.syntax.errors import Problem, lookalike_hint
+from dnslb.config.syntax.yaml_nodes import FILE_BYTES_MAX, YamlFile, parse_yaml
+from dnslb.config.tables.endpoint_sources import split_host_name
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.endpoint_input_parsing import read_url
+from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.checks.monitor import Monitor
+from dnslb.net.system.file_io_timeouts import decode_text, read_file
+
+_TARGET_LENGTH_MAX = 2048
+_EXPECTED = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
+_PROTOCOLS = ("tcp", "http", "https")
+
+
+class ListedTarget(NamedTuple):
+    """One target from a targets file, whose host name may still have to be resolved."""
+
+    name: str
+    """The host name to resolve, or "" if ``target`` has an address.
+
+    A trailing dot marks it as fully qualified.
+    """
+    target: Target
+
+
+def read_targets(path: str, warn: Warn = lambda warning: None) -> tuple[ListedTarget, ...]:
+    """Read a file with at least one target. Raises `InvalidValue`, naming the file."""
+    try:
+        content = read_file(path, FILE_BYTES_MAX)
+        if len(content) > FILE_BYTES_MAX:
+            raise InvalidValue(f"{path} is larger than {FILE_BYTES_MAX} bytes")
+        targets = parse_targets(path, decode_text(content), warn)
+    except OSError as error:
+        raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise InvalidValue(f"{path}:{line}: invalid UTF-8; save the file as UTF-8") from error
+    if not targets:
+        raise InvalidValue(f"{path} lists no targets")
+    return targets
+
+
+def parse_targets(
+    file: str, text: str, warn: Warn = lambda warning: None
+) -> tuple[ListedTarget, ...]:
+    """Parse the text of a targets file. Raises `InvalidValue`, naming the line."""
+    # JSON may be indented with tabs, but YAML may not. JSON strings never contain literal tabs.
+    parsed = parse_yaml(file, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
+    if isinstance(parsed, Problem):
+        raise InvalidValue(str(_json_problem(file, text) or parsed))
+    found = dict.fromkeys(_targets(parsed, GroupReader(parsed, warn)))
+    if len(found) > ADDRESSES_MAX:
+        raise InvalidValue(f"{file}: lists {len(found)} targets, more than {ADDRESSES_MAX}")
+    return tuple(found)
+
+
+def _json_problem(file: str, text: str) -> Problem | None:
+    """Return the syntax error of a .json file in JSON's terms, or None if there is none."""
+    if file.endswith(".json"):
+        try:
+            json.loads(text)
+        except json.JSONDecodeError as error:
+            if error.pos >= len(text.rstrip()):
+                return Problem(file, "invalid JSON (unexpected end of file)")
+            why = error.msg[:1].lower() + error.msg[1:].removesuffix(" at")
+            hint = lookalike_hint(text.split("\n")[error.lineno - 1])
+            return Problem(
+                f"{file}:{error.lineno}", f"invalid JSON ({why} at column {error.colno}){hint}"
+            )
+        except (ValueError, RecursionError):
+            pass  # A huge number or deep nesting, which the YAML parser has reported.
+    return None
+
+
+def _targets(file: YamlFile, reader: GroupReader) -> Iterator[ListedTarget]:
+    if file.root.items is None:
+        raise InvalidValue(f"{file.place(file.root.line)}: {_EXPECTED}")
+    for group in file.root.items:
+        entries = reader.keys(group)
+        targets = entries.get("targets")
+        if targets is not None and targets.is_null:
+            continue
+        if targets is None or targets.items is None:
+            raise InvalidValue(f"{file.place(group.line)}: {_EXPECTED}")
+        address, priority, site = reader.labels(entries.get("labels"))
+        for node in targets.items:
+            name, target = reader.value(node, _read_target)
+            yield ListedTarget(name, target._replace(address=address, priority=priority, site=site))
+
+
+def _read_target(text: str) -> ListedTarget:
+    if not text or len(text) > _TARGET_LENGTH_MAX:
+        raise InvalidValue("expected a target such as 10.1.0.2:80 or http://10.1.0.2:80/ready")
+    name, url = split_host_name(read_url(text if "://" in text else f"tcp://{text}"))
+    monitor = Monitor.from_url(url)
+    if monitor.protocol not in _PROTOCOLS:
+        raise InvalidValue(f"the protocol of a target must be one of {', '.join(_PROTOCOLS)}")
+    host = "" if monitor.host == ANY_ADDRESS else monitor.host
+    if not (host or name):
+        raise InvalidValue(f"{ANY_ADDRESS} is not a valid target address")
+    target = Target(host, monitor.port, monitor.protocol, monitor.path, name.removesuffix("."))
+    return ListedTarget(name, target)

@@ -1,0 +1,182 @@
+"""Command-line parsing for the daemon, its subcommands and the health agent.
+
+The syntax is that of Go's flag package: ``-flag value`` or ``-flag=value``, with one dash or two. A
+boolean flag takes a value only after ``=``. Commands that accept ``--config`` also accept the file
+name on its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from dnslb.config.syntax.errors import (
+    COMMAND_LINE,
+    FromFlag,
+    ProblemCollector,
+    closest_match,
+    describe_found,
+    lookalike_hint,
+)
+from dnslb.config.syntax.flag_types import Flag
+from dnslb.config.syntax.raw_and_parsed_values import RawValue
+
+CONFIG_SUFFIXES = (".toml", ".yaml", ".yml")
+CONFIG_FLAG = "cfg"
+_CONFIG_ALIASES = ("config", "c")
+"""Aliases of ``-cfg``.
+
+They have no environment variable, because ``CONFIG`` is too common a name.
+"""
+
+
+class ParsedArgument(NamedTuple):
+    """One parsed command-line argument: a flag with its value, or a positional argument."""
+
+    written: tuple[str, ...]
+    """The one or two items of argv that this argument was parsed from."""
+    name: str = ""
+    """The name of the flag, or "" for a positional argument."""
+    flag: Flag[Any] | None = None
+    """The flag's declaration, or None if the flag is unknown."""
+    value: str | None = None
+    """The flag's value, or None if it is missing."""
+
+    @property
+    def written_name(self) -> str:
+        """The flag as it was typed, with its dashes and without its value."""
+        return self.written[0].partition("=")[0]
+
+
+def format_flag(name: str) -> str:
+    """Return a flag as help and advice show it: ``--port``, ``--config``, ``-o``."""
+    if name == CONFIG_FLAG:
+        return "--config"
+    return f"-{name}" if len(name) == 1 else f"--{name}"
+
+
+def _resolve_alias(name: str, flags: Collection[str]) -> str:
+    return CONFIG_FLAG if name in _CONFIG_ALIASES and CONFIG_FLAG in flags else name
+
+
+def unknown_flag_error(
+    argument: ParsedArgument, flags: Collection[str], otherwise: str = ""
+) -> str:
+    """Describe an unknown flag. The text ends with a suggestion, or else with ``otherwise``."""
+    meant = closest_match(argument.name, [*flags, "config"] if CONFIG_FLAG in flags else flags)
+    hint = f"; did you mean {format_flag(meant)}?" if meant else otherwise
+    return f"unknown flag {argument.written_name[:80]!r}{hint}"
+
+
+def scan_arguments(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Iterator[ParsedArgument]:
+    """Split ``argv`` into flags and positional arguments, given the known ``flags`` by name."""
+    rest = list(argv)
+    while rest:
+        text = rest.pop(0)
+        if (
+            CONFIG_FLAG in flags
+            and text.lower().endswith(CONFIG_SUFFIXES)
+            and not text.startswith("-")
+        ):
+            text = f"-cfg={text}"
+        name, equals, value = text.lstrip("-").partition("=")
+        if not name or text.startswith("---") or not text.startswith("-"):
+            yield ParsedArgument((text,))
+            continue
+        name = _resolve_alias(name, flags)
+        flag = flags.get(name)
+        if equals or (flag is not None and flag.kind.is_switch):
+            yield ParsedArgument((text,), name, flag, value if equals else "true")
+        elif rest and not _is_next_flag(rest[0], flag, flags):
+            yield ParsedArgument((text, rest[0]), name, flag, rest.pop(0))
+        else:
+            yield ParsedArgument((text,), name, flag)
+
+
+def _is_next_flag(text: str, flag: Flag[Any] | None, flags: Mapping[str, Flag[Any]]) -> bool:
+    """Return whether ``text`` is the next flag rather than the value of ``flag``.
+
+    A value may start with a dash. So if ``flag`` is known, ``text`` counts as a flag only if it is
+    a known flag too.
+    """
+    if not text.startswith("-"):
+        return False
+    return flag is None or _resolve_alias(text.lstrip("-").partition("=")[0], flags) in flags
+
+
+def read_arguments(
+    argv: Sequence[str], flags: Mapping[str, Flag[Any]], findings: ProblemCollector
+) -> dict[str, RawValue]:
+    """Return the raw value of each flag in ``argv``, by flag name.
+
+    Errors are recorded in ``findings`` and do not stop parsing.
+    """
+    texts: dict[str, list[str]] = {}
+    origins: dict[str, FromFlag] = {}
+    before: ParsedArgument | None = None
+    for argument in scan_arguments(argv, flags):
+        name, flag, value = argument.name, argument.flag, argument.value
+        if not name:
+            _report_stray_argument(argument.written[0], before, findings)
+        elif flag is None:
+            findings.error(COMMAND_LINE, unknown_flag_error(argument, flags))
+        elif value is None:
+            findings.error(
+                _origin(argument).place(), f"missing value; expected {flag.kind.expected}"
+            )
+        else:
+            given = texts.setdefault(name, [])
+            if given and flag.kind.split is None:
+                findings.warn(
+                    _origin(argument).place(), "given more than once; the last value is used"
+                )
+                given.clear()
+            given.append(value)
+            origins[name] = _origin(argument)
+        before = argument
+    return {name: RawValue(tuple(given), origins[name]) for name, given in texts.items()}
+
+
+def _origin(argument: ParsedArgument) -> FromFlag:
+    """Return the flag that an error about ``argument`` should name.
+
+    An alias such as ``-c`` is named as it was typed.
+    """
+    written = argument.written_name.lstrip("-")
+    return FromFlag(written if written in _CONFIG_ALIASES else argument.name)
+
+
+def _report_stray_argument(
+    text: str, before: ParsedArgument | None, findings: ProblemCollector
+) -> None:
+    """Report an unexpected positional argument.
+
+    If it is "true" or "false" and follows the boolean flag ``before``, suggest ``--flag=value``.
+    """
+    is_switch = before is not None and before.flag is not None and before.flag.kind.is_switch
+    if before and is_switch and "=" not in before.written[0] and text.lower() in ("true", "false"):
+        wanted = f"--{before.name}={text.lower()}"
+        findings.error(
+            f"--{before.name}", f"a boolean flag takes its value after '='; use {wanted}"
+        )
+    else:
+        findings.error(
+            COMMAND_LINE, f"expected a flag, {describe_found(text)}{lookalike_hint(text)}"
+        )
+
+
+def expand_abbreviations(argv: Sequence[str], names: Collection[str]) -> list[str]:
+    """Replace each option that is a prefix of exactly one of ``names`` by that name."""
+
+    def expand(text: str) -> str:
+        prefix, equals, value = text.removeprefix("-").removeprefix("-").partition("=")
+        matches = [name for name in names if name.startswith(prefix)]
+        if text.startswith("-") and prefix and len(matches) == 1:
+            return f"--{matches[0]}{equals}{value}"
+        return text
+
+    return [expand(text) for text in argv]
+
+
+def asks_for_help(argv: Sequence[str]) -> bool:
+    return argv[:1] == ["help"] or any(one in ("-h", "-help", "--help") for one in argv)

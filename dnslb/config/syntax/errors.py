@@ -1,0 +1,281 @@
+"""Collects configuration errors and warnings, so that all of them are reported at once.
+
+Each one names its location: a flag, an environment variable or a line of the file. No message
+contains any part of a secret.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import unicodedata
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from dnslb.config.syntax.typo_antonyms import are_opposites
+from dnslb.errors import ConfigError
+
+PROBLEMS_MAX = 1000
+COMMAND_LINE = "command line"
+"""The location of an argument that belongs to no known flag. Only JSON output shows it."""
+_VALUE_SHOWN_LENGTH_MAX = 80
+_LINE = re.compile(r":([0-9]+)(?:: |\Z)")
+_BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
+
+KeyPath = tuple[str | int, ...]
+"""The path to a key in a TOML document, such as ``("lb", "www.example.org", "endpoints", 2)``."""
+
+
+class Problem(NamedTuple):
+    """A configuration error or warning with its location."""
+
+    place: str
+    """The location: a flag, an environment variable, or a file with line and key. May be empty."""
+    sentence: str
+    file: str = ""
+    """The configuration file that lacks a required key.
+
+    The text output names it instead of ``place``, which is the key's flag.
+    """
+    is_self_contained: bool = False
+    """Whether the text output omits ``place``, because the sentence is clear without it."""
+
+    def __str__(self) -> str:
+        is_omitted = self.is_self_contained or self.place == COMMAND_LINE
+        place = "" if is_omitted else self.file or self.place
+        return f"{place}: {self.sentence}" if place else self.sentence
+
+
+class ConfigProblems(ConfigError):
+    """Raised for an invalid configuration; carries all of its errors and warnings."""
+
+    def __init__(self, problems: tuple[Problem, ...], warnings: tuple[str, ...] = ()) -> None:
+        super().__init__("\n".join(map(str, problems)))
+        self.problems = problems
+        self.warnings = warnings
+
+
+_LOOKALIKES = re.compile("[\u00a0\u2000-\u200b\u2010-\u201f\u202f\u205f\u2212\u3000\ufeff]")
+
+
+def lookalike_hint(text: str) -> str:
+    """Return a hint if ``text`` has a Unicode look-alike of a space, hyphen or quote; otherwise "".
+
+    Such characters usually come from text that was pasted from a web page or a document.
+    """
+    found = _LOOKALIKES.search(text)
+    if found is None:
+        return ""
+    name = unicodedata.name(found[0]).lower()
+    name = f"{'an' if name[0] in 'aeiou' else 'a'} {name}"
+    return (
+        f"; the text contains {name} (U+{ord(found[0]):04X}), probably from copy and paste: retype "
+        "it"
+    )
+
+
+class ProblemCollector:
+    """Collects configuration errors and warnings up to a limit, and counts any further errors."""
+
+    def __init__(self) -> None:
+        self._problems: dict[Problem, None] = {}
+        self._warnings: dict[Problem, None] = {}
+        self._relative: dict[str, Path] = {}
+        self._omitted_count = 0
+        self.source: Path | None = None
+        """The path of the configuration file, if there is one."""
+
+    def error(self, place: str, sentence: str, file: str = "") -> None:
+        self.add(Problem(place, sentence, file))
+
+    def add(self, problem: Problem) -> None:
+        """Record ``problem`` as an error."""
+        if len(self._problems) < PROBLEMS_MAX:
+            self._problems[problem] = None
+        else:
+            self._omitted_count += 1
+
+    def warn(self, place: str, sentence: str) -> None:
+        if len(self._warnings) < PROBLEMS_MAX:
+            self._warnings[Problem(place, sentence)] = None
+
+    def warn_once(self, place: str, sentence: str) -> None:
+        """Record a warning, unless the same one was already recorded for another location."""
+        if all(known.sentence != sentence for known in self._warnings):
+            self.warn(place, sentence)
+
+    def note_path(self, name: str, path: Path) -> None:
+        """Record the path given for setting ``name``, so that one warning can list all relative
+        paths.
+
+        A service manager or cron starts dnslb in another directory, where a relative state
+        directory would be new and empty. There is no warning if dnslb runs in the configuration
+        file's directory.
+        """
+        if not path.is_absolute():
+            self._relative[name] = path
+
+    @property
+    def problems(self) -> tuple[Problem, ...]:
+        """All errors: first those of flags and variables, then those of the file by line."""
+        more = Problem("", f"{self._omitted_count} more errors are not shown")
+        found = sorted(self._problems, key=_line_number)
+        return (*found, more) if self._omitted_count else tuple(found)
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        told = [str(problem) for problem in sorted(self._warnings, key=_line_number)]
+        is_beside = self.source is not None and self.source.absolute().parent == Path.cwd()
+        return (*told, *(() if is_beside else _relative_path_warnings(self._relative)))
+
+    def pop_errors_after(self, count: int) -> tuple[Problem, ...]:
+        """Remove and return all errors recorded after the first ``count``.
+
+        Nothing is removed if one of them has no location (it affects the whole configuration), or
+        if some errors were dropped at the limit.
+        """
+        later = tuple(self._problems)[count:]
+        if self._omitted_count or not all(problem.place for problem in later):
+            return ()
+        for problem in later:
+            del self._problems[problem]
+        return later
+
+    @property
+    def count(self) -> int:
+        """The number of errors recorded so far."""
+        return len(self._problems) + self._omitted_count
+
+    @property
+    def has_errors(self) -> bool:
+        return bool(self._problems)
+
+    def raise_if_fatal(self) -> None:
+        if self._problems:
+            raise ConfigProblems(self.problems, self.warnings)
+
+
+def _relative_path_warnings(paths: Mapping[str, Path]) -> Iterator[str]:
+    if paths:
+        told = ", ".join(f"{name} resolves to {path.absolute()}" for name, path in paths.items())
+        yield (
+            f"relative paths depend on the working directory ({told}); use absolute paths if "
+            "dnslb runs as a service or cron job"
+        )
+
+
+def _line_number(problem: Problem) -> int:
+    match = _LINE.search(problem.place)
+    return int(match[1]) if match else 0
+
+
+def cannot_read(what: object, why: object) -> str:
+    """Return the error for an unreadable file. ``why`` is usually the system's error text."""
+    reason = str(why)
+    return f"cannot read {what} ({reason[:1].lower()}{reason[1:]})"
+
+
+def describe_found(value: object) -> str:
+    """Return a short, printable "found ..." phrase that describes an invalid value."""
+    match value:
+        case bool():
+            return f"found {str(value).lower()}"
+        case int() if value.bit_length() > 200:
+            return "found a number that is too large"
+        case str() if "://" in value and "@" in value:
+            return "found a URL with an @ (not shown, because it may contain a password)"
+        case str():
+            cut = value[:_VALUE_SHOWN_LENGTH_MAX]
+            return f"found {cut!r}" + ("..." if cut != value else "") if value else "found nothing"
+        case int() | float():
+            return f"found {value!r}"
+        case dict():
+            return "found a table"
+        case list() if value and len(value) <= 4 and all(_is_short(item) for item in value):
+            return f"found {value!r}"
+        case list():
+            return "found a list"
+    return "found a date or time"
+
+
+def _is_short(value: object) -> bool:
+    return type(value) is int and value.bit_length() <= 32
+
+
+def format_key_path(path: Iterable[str | int]) -> str:
+    """Format a key path in TOML notation, such as ``lb."www.example.org".endpoints[0]``."""
+    text = ""
+    for part in path:
+        if isinstance(part, int):
+            text += f"[{part}]"
+        else:
+            shown = (
+                part if _BARE_KEY.fullmatch(part) else json.dumps(part[:_VALUE_SHOWN_LENGTH_MAX])
+            )
+            text += f".{shown}" if text else shown
+    return text
+
+
+def closest_match(word: str, words: Iterable[str]) -> str | None:
+    """Return the known word that ``word`` is probably a typo of, but never its opposite."""
+    import difflib  # noqa: PLC0415 - lazy: only errors need it
+
+    word = word[:_VALUE_SHOWN_LENGTH_MAX]
+    close = difflib.get_close_matches(word, list(words), n=1, cutoff=0.6)
+    return close[0] if close and not are_opposites(word, close[0]) else None
+
+
+def typo_hint(word: str, words: Iterable[str]) -> str:
+    """Return ``; did you mean ...?`` for a likely typo, or an empty string."""
+    meant = closest_match(word, words)
+    return f"; did you mean {meant}?" if meant else ""
+
+
+def steering_hint(key: str) -> str:
+    """Return a pointer to the guide if ``key`` asks for weights or geo, or an empty string."""
+    if key.lower() not in ("weight", "weights", "geo", "geoip", "region", "regions"):
+        return ""
+    return (
+        "; dnslb gives all clients the same records, but your name server can steer them by weight "
+        "or location: see docs/guides/weights-and-geo.md"
+    )
+
+
+class Origin(Protocol):
+    """The source of a configuration value, used to give errors a location."""
+
+    def place(self, *below: str | int) -> str:
+        """Return the location of the value, or of the key or list index ``below`` it."""
+
+
+@dataclass(frozen=True, slots=True)
+class FromFlag:
+    """The origin of a value given as a command-line flag."""
+
+    name: str
+
+    def place(self, *below: str | int) -> str:
+        return f"-{self.name}" if len(self.name) == 1 else f"--{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class FromVariable:
+    """The origin of a value given in an environment variable."""
+
+    name: str
+
+    def place(self, *below: str | int) -> str:
+        return f"environment variable {self.name}"
+
+
+@dataclass(frozen=True)
+class FromText:
+    """The origin of a named item within a flag or variable, such as one load balancer in `--lb`."""
+
+    outer: Origin
+    key: str
+
+    def place(self, *below: str | int) -> str:
+        return f"{self.outer.place()} {self.key}"

@@ -1,0 +1,646 @@
+"""Defines `Flag`, the declaration of a setting, and the value types that a setting can have.
+
+Every type parses text. TOML values are converted to text first, so a value means the same in a
+flag, an environment variable and the file.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import shlex
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, Generic, NamedTuple, TypeVar, cast, overload
+from urllib.parse import urlsplit
+
+from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_found
+from dnslb.config.syntax.toml import FromFile
+from dnslb.config.syntax.value_parsing import (
+    EXPECTED_DURATION,
+    EXPECTED_SHARE,
+    format_duration,
+    is_world_readable,
+    parse_duration,
+    parse_percentage,
+    read_secret,
+    world_readable_warning,
+)
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.endpoint_input_parsing import read_address, read_url
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.fingerprint import record
+from dnslb.model.names import to_name
+
+T = TypeVar("T")
+LIST_LENGTH_MAX = 1000
+TEXT_LENGTH_MAX = 4096
+NAME_LENGTH_MAX = 255
+_BOOLEANS = {  # the spellings that Go's strconv.ParseBool accepts
+    **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
+    **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
+}
+_HOST = re.compile(r"(?=.{1,253}\Z)[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_-]+)*\.?")
+
+
+class SensitiveValueError(InvalidValue):
+    """An invalid value that the error message must not quote, because it may contain a secret."""
+
+
+class Address(NamedTuple):
+    """A host (name or IP address without brackets) and a port."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    def fingerprint(self) -> str:
+        """Return the text that `Config.destination_digest` hashes; see
+        `dnslb.model.fingerprint`.
+        """
+        return record("Address", {"host": self.host, "port": self.port})
+
+
+@dataclass(frozen=True, slots=True)
+class ValueKind(Generic[T]):
+    """The type of a setting's value: how to parse it and how to describe it."""
+
+    word: str
+    """The placeholder for the value in the help, such as ``PATH``."""
+    expected: str
+    """The description of a valid value, which follows "expected" in errors."""
+    read: Callable[[str], Any]
+    """The parser. It raises `InvalidValue` with a custom message, or another ValueError to report
+    ``expected``.
+    """
+    toml_types: tuple[type, ...] = (str,)
+    """The Python types that the value may have in TOML."""
+    split: Callable[[str], list[str]] | None = None
+    """For a list, the function that splits text into the items passed to ``read``."""
+    is_switch: bool = False
+    is_secret: bool = False
+    is_table: bool = False
+    """Whether the items have the form ``name=value`` and may be written as a TOML table."""
+    choices: tuple[str, ...] = ()
+    """All valid values, if they are a few fixed words. Shell completion offers them."""
+    keeps_whitespace: bool = False
+    """Whether leading and trailing whitespace is part of the value."""
+
+    def with_placeholder(self, word: str) -> ValueKind[T]:
+        """Return a copy of this type with a different placeholder in the help."""
+        return replace(self, word=word)
+
+
+def _commas(text: str) -> list[str]:
+    return [item.strip() for item in text.split(",")]
+
+
+def list_of(
+    kind: ValueKind[T], split: Callable[[str], list[str]] = _commas
+) -> ValueKind[tuple[T, ...]]:
+    """Return the type of a list of ``kind`` values.
+
+    It is an array in TOML. Elsewhere, the flag is repeated or its text is divided by ``split``.
+    """
+    return replace(kind, split=split)  # type: ignore[return-value]
+
+
+def repeated(kind: ValueKind[T]) -> ValueKind[tuple[T, ...]]:
+    """Return the type of a list that is given only by repeating the flag, without separators."""
+    return list_of(kind, lambda text: [text])
+
+
+def _boolean(text: str) -> bool:
+    if (value := _BOOLEANS.get(text)) is None:
+        raise ValueError
+    return value
+
+
+def _on_off(text: str) -> bool:
+    return _boolean({"on": "true", "off": "false"}.get(text, text))
+
+
+SWITCH: ValueKind[bool] = ValueKind("", "true or false", _boolean, (bool,), is_switch=True)
+ON_OFF: ValueKind[bool] = ValueKind("on|off", "on or off", _on_off, (bool, str))
+SECRET: ValueKind[Any] = ValueKind(
+    "SECRET", "a string, env:NAME or file:PATH", lambda text: text, is_secret=True
+)
+
+
+def choice(*words: str) -> ValueKind[str]:
+    def read(text: str) -> str:
+        if text not in words:
+            raise ValueError
+        return text
+
+    return ValueKind(
+        "|".join(words), f"{', '.join(words[:-1])} or {words[-1]}", read, choices=words
+    )
+
+
+def integer(low: int, high: int, unit: str = "") -> ValueKind[int]:
+    def read(text: str) -> int:
+        if not re.fullmatch(r"-?[0-9]{1,18}", text) or not low <= int(text) <= high:
+            raise ValueError
+        return int(text)
+
+    number = f"a whole number of {unit}" if unit else "a whole number"
+    return ValueKind("N", f"{number} from {low} to {high}", read, (int,))
+
+
+def duration(low_s: float, high_s: float) -> ValueKind[float]:
+    bounds = f"from {format_duration(low_s)} to {format_duration(high_s)}"
+
+    def read(text: str) -> float:
+        if not low_s <= (seconds := parse_duration(text)) <= high_s:
+            raise InvalidValue(f"expected a duration {bounds}")
+        return seconds
+
+    return ValueKind("D", f"{EXPECTED_DURATION}, {bounds}", read, (int, float, str))
+
+
+def whole_seconds(low: int, high: int) -> ValueKind[int]:
+    """Return the kind of a duration without fractions of a second, such as a TTL."""
+
+    def read(text: str) -> int:
+        try:
+            seconds = round(parse_duration(text), 6)  # Round, because "1.1h" is inexact as a float.
+        except InvalidValue as error:
+            raise ValueError from error
+        if not low <= seconds <= high or seconds % 1:
+            raise ValueError
+        return int(seconds)
+
+    expected = f'whole seconds from {low} to {high}, such as 60, "30s" or "5m"'
+    return ValueKind("D", expected, read, (int, str))
+
+
+SHARE: ValueKind[float] = ValueKind("N%", EXPECTED_SHARE, parse_percentage)
+
+
+def count_or_percentage(low: int, high: int) -> ValueKind[int | float]:
+    """Return the type of a count (parsed as int) or a percentage (float, even for 0% and 100%)."""
+    number = integer(low, high)
+
+    def read(text: str) -> int | float:
+        return parse_percentage(text) if text.endswith("%") else number.read(text)
+
+    return ValueKind("N|N%", f"{number.expected}, or {EXPECTED_SHARE}", read, (int, str))
+
+
+def text_matching(pattern: str, expected: str, hint: str, refused: str = "") -> ValueKind[str]:
+    """Return the type of a string that fully matches ``pattern`` and is not ``refused``."""
+    compiled = re.compile(pattern)
+
+    def read(text: str) -> str:
+        if text == refused or not compiled.fullmatch(text):
+            raise ValueError
+        return text
+
+    return ValueKind(hint, expected, read)
+
+
+def _printable(text: str) -> str:
+    if len(text) > TEXT_LENGTH_MAX or not text.isprintable():
+        raise ValueError
+    return text
+
+
+def _command(text: str) -> str:
+    if not shlex.split(_printable(text)):
+        raise ValueError
+    return text
+
+
+def _path(text: str) -> Path:
+    # Bytes that the locale cannot decode become surrogates: unprintable, but valid in a path.
+    if not text.isascii() and any("\ud800" <= c <= "\udfff" for c in text):
+        text.encode(errors="surrogateescape")
+    elif not text.isprintable():
+        raise ValueError
+    if len(text) > TEXT_LENGTH_MAX or "\0" in text:
+        raise ValueError
+    return Path(text)
+
+
+TEXT: ValueKind[str] = ValueKind("TEXT", "printable text", _printable)
+COMMAND: ValueKind[str] = ValueKind("TEXT", "a command and its arguments", _command)
+PATH: ValueKind[Path] = ValueKind("PATH", "a path", _path)
+
+
+def _ip_address(text: str) -> str:
+    try:
+        return read_address(text)
+    except InvalidValue:
+        raise ValueError from None
+
+
+def _host(text: str) -> str:
+    text = text.strip()
+    if not text.isascii():
+        text = to_name(text)
+    try:
+        return _ip_address(text.removeprefix("[").removesuffix("]"))
+    except ValueError:
+        # Reject a malformed IP address, which would otherwise be looked up as a host name.
+        if not _HOST.fullmatch(text) or re.fullmatch(r"[0-9.]+", text):
+            raise
+        # With a trailing dot, resolvers look up localhost in DNS instead of /etc/hosts.
+        return "localhost" if text.lower() == "localhost." else text.lower()
+
+
+def _host_header(text: str) -> str:
+    if not text.isascii():
+        host, colon, port = text.partition(":")
+        text = f"{to_name(host)}{colon}{port}"
+    if not re.fullmatch(r"[\x21-\x7e]{1,255}", text):
+        raise ValueError
+    return text
+
+
+def _listen_host(text: str) -> str:
+    if re.fullmatch(r"([\w.-]{0,253}|\[[0-9A-Fa-f:.]{2,45}\]):[0-9]{1,5}", text):
+        raise InvalidValue(f"{text!r} includes a port; give only the host, and set port separately")
+    return _host(text)
+
+
+HOST_HEADER: ValueKind[str] = ValueKind("HOST", "a host name, or host name:port", _host_header)
+IP_ADDRESS: ValueKind[str] = ValueKind("ADDRESS", "an IPv4 or IPv6 address", _ip_address)
+HOST: ValueKind[str] = ValueKind("HOST", "an IP address or a host name", _host)
+LISTEN_HOST: ValueKind[str] = replace(HOST, read=_listen_host)
+
+
+def is_host_name(host: str) -> bool:
+    """Return whether ``host`` is a host name rather than an IP address."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether ``host`` is a loopback address or "localhost", without resolving it."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host.rstrip(".") == "localhost"
+
+
+def host_port(default_port: int | None = None) -> ValueKind[Address]:
+    """Return the type of a ``host:port`` value. The port is optional if ``default_port`` is set."""
+
+    def read(text: str) -> Address:
+        text = text.strip()
+        host, colon, port = text.rpartition(":")
+        unbracketed_v6 = ":" in host and not (host.startswith("[") and host.endswith("]"))
+        if default_port is not None and (not colon or unbracketed_v6 or text.endswith("]")):
+            return Address(_host(text), default_port)
+        if unbracketed_v6 or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
+            raise ValueError
+        return Address(_host(host), int(port))
+
+    if default_port is None:
+        return ValueKind("HOST:PORT", "host:port, such as 192.0.2.1:443 or [2001:db8::1]:443", read)
+    return ValueKind("HOST[:PORT]", f"a host or host:port (default port {default_port})", read)
+
+
+def _address_move(text: str) -> tuple[Address, Address]:
+    old, equals, new = text.partition("=")
+    if not equals:
+        raise ValueError
+    read = host_port().read
+    return read(old.strip()), read(new.strip())
+
+
+MOVED: ValueKind[tuple[Address, Address]] = ValueKind(
+    "OLD=NEW", "OLD=NEW, each as host:port", _address_move
+)
+
+
+def _url(text: str) -> str:
+    if "@" in text:
+        raise SensitiveValueError(
+            "expected a URL without credentials; set the user name and password with their own "
+            "flags"
+        )
+    text = text.strip()
+    protocol, colon, rest = text.partition(":")
+    text = f"{protocol.lower()}{colon}{rest}"
+    if len(text) > TEXT_LENGTH_MAX or not re.fullmatch(r"https?://[\x21-\x7e]+", text):
+        raise ValueError
+    parts = urlsplit(text)
+    if not parts.hostname or parts.query or parts.fragment or parts.port == 0:
+        raise ValueError
+    _host(parts.hostname)
+    return text.rstrip("/")
+
+
+URL: ValueKind[str] = ValueKind("URL", "a URL such as https://HOST:PORT", _url)
+
+
+def _anchor(text: str) -> Monitor:
+    if "://" not in text:
+        raise ValueError
+    return Monitor.from_url(read_url(text.strip()))
+
+
+ANCHOR: ValueKind[Monitor] = ValueKind("URL", "a URL such as tcp://192.0.2.1:53", _anchor)
+
+
+def split_lb_items(text: str) -> list[str]:
+    # Commas separate endpoints, so load balancers are separated by semicolons or whitespace.
+    return [item for item in re.split(r"[;\s]+", re.sub(r"\s*+([,=])\s*+", r"\1", text)) if item]
+
+
+NAME = text_matching(
+    r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?",
+    "1 to 63 letters, digits, '-', '_' or '.', with a letter or digit at each end",
+    "NAME",
+)
+
+
+def _member(text: str) -> tuple[str, Address]:
+    name, equals, address = text.partition("=")
+    if not equals:
+        raise ValueError
+    return NAME.read(name.strip()), host_port().read(address)
+
+
+MEMBER: ValueKind[tuple[str, Address]] = ValueKind(
+    "ID=HOST:PORT", "ID=HOST:PORT of a member", _member
+)
+# "monitors" is reserved: healthd stores the monitor list under that key, next to the agents' keys.
+AGENT_NAME = text_matching(
+    r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?",
+    "an agent name (letters, digits, '-', '_' or '.'; \"monitors\" is reserved)",
+    "NAME",
+    refused="monitors",
+)
+_LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
+LABEL = text_matching(_LABEL, "a Kubernetes name without dots", "NAME")
+SUBDOMAIN = text_matching(rf"(?=.{{1,253}}$){_LABEL}(\.{_LABEL})*", "a Kubernetes name", "NAME")
+CLASS = text_matching(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", "a dotted class name", "CLASS")
+LB_ITEM: ValueKind[str] = ValueKind("NAME=URL,...", "name=url,url,...", lambda text: text)
+
+
+def _table_of(word: str, expected: str, read: Callable[[str], Any]) -> ValueKind[Any]:
+    """Return the type of a list of ``name=value`` items, which may be written as a TOML table."""
+    return replace(list_of(ValueKind(word, expected, read)), is_table=True)
+
+
+def _zone_file(text: str) -> tuple[str, Path]:
+    zone, equals, path = text.partition("=")
+    if not equals or not path.strip():
+        raise ValueError
+    return to_name(zone.strip()), _path(path.strip())
+
+
+ZONE_FILES: ValueKind[Any] = _table_of(
+    "ZONE=FILE,...",
+    'zones and their files, such as { "example.org" = "/etc/bind/db.example.org" }',
+    _zone_file,
+)
+
+
+def _cloudflare_zone(text: str) -> tuple[str, str]:
+    zone, _, zone_id = (part.strip().lower() for part in text.partition("="))
+    if len(zone_id) != 32 or zone_id.strip("0123456789abcdef"):
+        raise ValueError
+    return to_name(zone), zone_id
+
+
+CLOUDFLARE_ZONES: ValueKind[Any] = _table_of(
+    "ZONE=ID,...",
+    'zones and their ids of 32 hexadecimal digits, such as { "example.org" = "023e..." }',
+    _cloudflare_zone,
+)
+
+
+def _route53_zone(text: str) -> tuple[str, str]:
+    zone, _, zone_id = (part.strip() for part in text.partition("="))
+    # The AWS CLI prints ids with this prefix.
+    zone_id = zone_id.removeprefix("/hostedzone/")
+    if not re.fullmatch("[A-Z0-9]{1,32}", zone_id):
+        raise ValueError
+    return to_name(zone), zone_id
+
+
+ROUTE53_ZONES: ValueKind[Any] = _table_of(
+    "ZONE=ID,...",
+    'zones and their hosted zone ids, such as { "example.org" = "Z0123456789ABC" }',
+    _route53_zone,
+)
+VERIFY_OFF = Address("off", 53)
+VERIFY_SERVER: ValueKind[Address] = ValueKind("HOST,...|off", HOST.expected, host_port(53).read)
+
+
+Requirement = tuple[str, str]
+"""The name of a flag and the value that it must have, where "" means any value."""
+
+
+@dataclass(eq=False)
+class Flag(Generic[T]):
+    """The declaration of one setting, as a field of a configuration class.
+
+    It is a descriptor: ``Config.port`` is the flag, and ``config.port`` is its value. A class whose
+    settings apply only when another flag is set, such as ``--election raft``, names that flag in
+    its ``needs`` attribute.
+    """
+
+    name: str
+    kind: ValueKind[Any]
+    default: T | None
+    """The default value. None may also mean required or computed at load time; see
+    ``shown_default``.
+    """
+    meaning: str
+    """The help text."""
+    shown_default: str = ""
+    """The default as the help describes it, if it is not simply ``default``."""
+    live: bool = False
+    """Whether a reload applies a change. Otherwise a change requires a restart."""
+    toml_key: str | None = None
+    """The TOML key if it differs from the name, or "" if the setting is not allowed in a file."""
+    for_provider: bool = False
+    """Whether each [provider.NAME] table sets this flag separately, even though the flag applies to
+    every type of provider.
+    """
+    field_name: str = field(default="", init=False)
+    owner: type = field(default=object, init=False)
+    belongs_to: Requirement | None = field(default=None, init=False)
+    """The setting that must be present for this one to take effect."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self.field_name, self.owner = name, owner
+        needs: Requirement | None = getattr(owner, "needs", None)
+        self.belongs_to = needs if needs and needs[0] != self.name else None
+
+    @overload
+    def __get__(self, config: None, owner: type) -> Flag[T]: ...
+    @overload
+    def __get__(self, config: object, owner: type) -> T: ...
+    def __get__(self, config: object, owner: type) -> object:
+        return self if config is None else vars(config)[self.field_name]
+
+    def __set__(self, config: object, value: T) -> None:
+        # When the field is omitted, the dataclass passes the descriptor itself as the default.
+        is_given = cast("object", value) is not self
+        vars(config)[self.field_name] = value if is_given else self.default
+
+    @property
+    def is_per_provider(self) -> bool:
+        """Whether each provider has its own value of this setting, if there are several."""
+        return self.for_provider or (
+            self.belongs_to is not None and self.belongs_to[0] == "provider"
+        )
+
+    @property
+    def variable(self) -> str:
+        """The name of the environment variable for this flag."""
+        return self.name.upper().replace("-", "_")
+
+    @property
+    def key(self) -> str:
+        """The TOML key for this flag, or "" if it has none."""
+        return self.name if self.toml_key is None else self.toml_key
+
+
+def flags_of(part: type) -> list[Flag[Any]]:
+    """Return the flags of a configuration class in declaration order."""
+    return [value for value in vars(part).values() if isinstance(value, Flag)]
+
+
+def _flatten_table(table: dict[str, object]) -> list[object]:
+    """Flatten a TOML table into ``name=value`` strings.
+
+    TOML parses an unquoted name with dots as nested tables, so their keys are joined again.
+    """
+    pairs: list[object] = []
+    open_ = [("", table)]
+    while open_:
+        above, inner = open_.pop()
+        for key, value in inner.items():
+            name = f"{above}{key}"
+            if isinstance(value, dict) and len(name) < NAME_LENGTH_MAX:
+                open_.append((f"{name}.", value))
+            else:
+                pairs.append(f"{name}={value}" if isinstance(value, str) else value)
+    return pairs
+
+
+class ValueReader:
+    """Parses the raw value of one setting according to its `ValueKind`, and records any errors.
+
+    No error message quotes the value of a secret.
+    """
+
+    def __init__(
+        self,
+        kind: ValueKind[Any],
+        origin: Origin,
+        findings: ProblemCollector,
+        environ: Mapping[str, str],
+    ) -> None:
+        self._kind = kind
+        self._origin = origin
+        self._environ = environ
+        self._findings = findings
+        self.failed = False
+
+    def read(self, raw: tuple[object, ...]) -> object:
+        if self._kind.split is None:
+            return self._read_one(raw[-1])
+        items = [item for text in raw for item in self._items(text)]
+        if len(items) > LIST_LENGTH_MAX:
+            self._fail((), f"has more than {LIST_LENGTH_MAX} entries")
+            return ()
+        has_indexes = isinstance(raw[0], list)
+        return tuple(
+            self._read_one(item, (i,) if has_indexes else ()) for i, item in enumerate(items)
+        )
+
+    def _items(self, raw: object) -> list[object]:
+        if isinstance(raw, list):
+            return raw
+        if isinstance(raw, dict) and self._kind.is_table:
+            return _flatten_table(raw)
+        if isinstance(raw, str) and self._kind.split is not None:
+            return [*self._kind.split(raw)] or [""]
+        self._fail((), f"expected a list, {describe_found(raw)}")
+        return []
+
+    def _read_one(self, raw: object, below: tuple[int, ...] = ()) -> object:
+        shown = (
+            "found an invalid value (not shown, because it is a secret)"
+            if self._kind.is_secret and raw
+            else describe_found(raw)
+        )
+        text = self._text(raw)
+        if not text:
+            self._fail(below, f"expected {self._kind.expected}, {shown}{self._quoting_hint(raw)}")
+            return None
+        try:
+            if self._kind.is_secret:
+                secret = read_secret(text, self._environ)
+                self._warn_if_world_readable(text)
+                return secret
+            return self._kind.read(text)
+        except SensitiveValueError as error:
+            self._fail(below, str(error))
+        except InvalidValue as error:
+            is_quoted = repr(text) in str(error)
+            self._fail(
+                below, str(error) if self._kind.is_secret or is_quoted else f"{error}, {shown}"
+            )
+        except ValueError:
+            self._fail(below, f"expected {self._kind.expected}, {shown}")
+        return None
+
+    def _warn_if_world_readable(self, text: str) -> None:
+        """Warn if the file that holds the secret is world-readable."""
+        if text.startswith("file:"):
+            if is_world_readable(path := Path(text.removeprefix("file:"))):
+                self._findings.warn(self._origin.place(), world_readable_warning(path))
+        elif (
+            isinstance(self._origin, FromFile)
+            and not text.startswith("env:")
+            and is_world_readable(Path(self._origin.document.name))
+        ):
+            self._findings.warn_once(
+                self._origin.place(),
+                "this value may be a secret, but the configuration file is world-readable; "
+                "restrict the file with chmod o-r",
+            )
+
+    def _text(self, raw: object) -> str | None:
+        """Convert a raw value to text, or return None if it has the wrong TOML type."""
+        if isinstance(self._origin, FromFile) and type(raw) not in self._kind.toml_types:
+            return None
+        if isinstance(raw, bool):
+            return "true" if raw else "false"
+        if isinstance(raw, int):
+            return str(raw) if raw.bit_length() < 64 else None
+        if isinstance(raw, str):
+            return raw if self._kind.is_secret or self._kind.keeps_whitespace else raw.strip()
+        return repr(raw)
+
+    def _quoting_hint(self, raw: object) -> str:
+        """Return a hint if the TOML value would be valid with quotes added or removed; otherwise
+        "".
+        """
+        if not raw or not isinstance(raw, str | int | float) or type(raw) in self._kind.toml_types:
+            return ""
+        try:
+            self._kind.read(str(raw))
+        except ValueError:
+            return ""
+        marks = "without" if isinstance(raw, str) else "in"
+        return f"; write it {marks} quotation marks"
+
+    def _fail(self, below: tuple[int, ...], sentence: str) -> None:
+        self.failed = True
+        self._findings.error(self._origin.place(*below), sentence)

@@ -1,0 +1,106 @@
+"""Holds the raw and the parsed value of each setting while the configuration is loaded."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Any, TypeVar, cast
+
+from dnslb.config.syntax.errors import FromFlag, Origin, ProblemCollector
+from dnslb.config.syntax.flag_types import Flag, ValueReader, flags_of
+from dnslb.config.syntax.toml import Document, FromFile
+
+P = TypeVar("P")
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class RawValue:
+    """The unparsed value of a setting (strings, or one TOML value) and where it came from."""
+
+    raw: tuple[object, ...]
+    origin: Origin
+
+
+@dataclass(slots=True)
+class SettingValues:
+    """The parsed value and the origin of each setting, by flag name."""
+
+    origins: dict[str, Origin] = field(default_factory=dict)
+    broken: set[str] = field(default_factory=set)
+    """Flags with an invalid value.
+
+    They read as their default, so validation must not rely on them.
+    """
+    document: Document | None = None
+    typed: dict[str, object] = field(default_factory=dict)
+    table: FromFile | None = None
+    """The provider table that these values belong to, if there are several providers."""
+
+    def for_table(self, table: FromFile, shared: Collection[str]) -> SettingValues:
+        """Return a copy with only the ``shared`` settings, as the base for a provider ``table``."""
+        return SettingValues(
+            {name: origin for name, origin in self.origins.items() if name in shared},
+            self.broken & set(shared),
+            self.document,
+            {name: value for name, value in self.typed.items() if name in shared},
+            table,
+        )
+
+    def __getitem__(self, flag: Flag[T]) -> T:
+        """Return the value of a flag that has a default or is known to be set."""
+        return cast("T", self.get(flag))
+
+    def get(self, flag: Flag[T]) -> T | None:
+        return cast("T | None", self.typed.get(flag.name, flag.default))
+
+    def make(self, part: type[P], **others: Any) -> P:
+        """Instantiate the configuration class ``part`` from these values.
+
+        ``others`` supplies its remaining fields and any computed defaults.
+        """
+        return part(**{flag.field_name: self[flag] for flag in flags_of(part)} | others)
+
+    def is_given(self, flag: Flag[Any]) -> bool:
+        return flag.name in self.origins
+
+    def is_valid(self, flag: Flag[Any]) -> bool:
+        """Return whether the flag's value can be relied on, meaning that it had no parse error."""
+        return flag.name not in self.broken
+
+    def place(self, flag: Flag[Any], *below: str | int) -> str:
+        """Return the location to report in an error about ``flag``."""
+        origin = self.origins.get(flag.name)
+        if origin is not None:
+            return origin.place(*below)
+        if self.table is not None and flag.is_per_provider:
+            return self.table.place(flag.key)
+        return f"--{flag.name}"
+
+    def spell(self, flag: Flag[Any], value: str = "") -> str:
+        """Return a setting as the operator would write it: as a key if there is a file and no flag
+        overrides it, otherwise as a flag.
+        """
+        origin = self.origins.get(flag.name)
+        if self.document is not None and flag.key and not isinstance(origin, FromFlag):
+            return f'{flag.key} = "{value}"' if value else flag.key
+        return f"--{flag.name} {value}".rstrip()
+
+
+def read_value(
+    flag: Flag[Any],
+    given: RawValue,
+    values: SettingValues,
+    environ: Mapping[str, str],
+    findings: ProblemCollector,
+) -> None:
+    """Parse a raw value and store it in ``values``, or record the error and mark the flag as
+    broken.
+    """
+    values.origins[flag.name] = given.origin
+    reader = ValueReader(flag.kind, given.origin, findings, environ)
+    typed = reader.read(given.raw)
+    if reader.failed:
+        values.broken.add(flag.name)
+    else:
+        values.typed[flag.name] = typed

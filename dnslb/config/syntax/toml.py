@@ -1,0 +1,293 @@
+"""Reads a TOML file with a size limit, and finds the line number of each key for error messages."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+
+from dnslb.config.syntax.errors import (
+    KeyPath,
+    Problem,
+    cannot_read,
+    format_key_path,
+    lookalike_hint,
+)
+from dnslb.net.system.file_io_timeouts import decode_text, read_file
+
+FILE_BYTES_MAX = 4 * 1024 * 1024
+_ERROR_POSITION = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
+_WORD_START = re.compile(r"[^\s=,\[{]*+\Z")
+_WORD = re.compile(r"[^\s,\]}]*+")
+_BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
+
+
+def read_document(path: str) -> Document | Problem:
+    """Read and parse a TOML file, or return the error that prevents it."""
+    name = path if path.isprintable() else repr(path)
+    try:
+        content = read_file(path, FILE_BYTES_MAX)
+    except OSError as error:
+        return Problem(name, cannot_read(name, error.strerror or error), is_self_contained=True)
+    if len(content) > FILE_BYTES_MAX:
+        return Problem(name, f"is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
+    try:
+        text = decode_text(content)
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
+    document = parse_document(name, text)
+    if isinstance(document, Problem) and path.endswith((".yaml", ".yml")):
+        hint = f"to convert a YAML file of the Go program, run: dnslb config convert {name}"
+        return Problem(document.place, f"{document.sentence}; {hint}")
+    return document
+
+
+def parse_document(name: str, text: str) -> Document | Problem:
+    """Parse ``text`` as TOML, or return the error. ``name`` is the file name used in errors."""
+    try:
+        return Document(name, text, tomllib.loads(text))
+    except RecursionError:
+        return Problem(name, "invalid TOML: lists or tables are nested too deeply")
+    except ValueError as error:
+        # Besides TOMLDecodeError, tomllib raises plain ValueError from int() and for surrogates.
+        message = str(error) if isinstance(error, tomllib.TOMLDecodeError) else "Invalid value"
+        at = _ERROR_POSITION.search(message)
+        sentence = _ERROR_POSITION.sub("", message)
+        sentence = sentence[:1].lower() + sentence[1:]
+        if at is None:
+            return Problem(name, f"invalid TOML: {sentence}")
+        line = int(at[1]) if at[1] else text.count("\n") + 1
+        column = f" at column {at[2]}" if at[2] else " at the end of the file"
+        written = text.split("\n")[line - 1]
+        hint = lookalike_hint(written.partition("#")[0]) or _syntax_hint(
+            written, int(at[2] or 0) - 1, sentence
+        )
+        if sentence.startswith(("cannot overwrite", "cannot declare")):
+            sentence, column = "the key or table on this line is already defined", ""
+        return Problem(f"{name}:{line}", f"invalid TOML: {sentence}{column}{hint}")
+
+
+def _syntax_hint(line: str, at: int, sentence: str) -> str:
+    """Return a hint for a common syntax error, such as INI or YAML syntax in TOML, or "".
+
+    The hint never quotes the line, which may contain a secret.
+    """
+    if line.lstrip().startswith((";", "//")):
+        return "; a comment begins with #"
+    if line.lstrip().startswith("[provider.") and sentence.startswith("cannot overwrite"):
+        return (
+            "; replace the earlier 'provider = ...' with a [provider.NAME] table that has type = "
+            "..."
+        )
+    if at < 0 or not sentence.startswith(("invalid value", "expected newline", "unclosed array")):
+        return ""
+    start = _WORD_START.search(line[:at])
+    word = _WORD.match(line, start.start() if start else at)
+    written = word[0] if word else ""
+    if written.endswith(";"):
+        return "; remove the semicolon"
+    if sentence.startswith("unclosed array") and written.startswith(('"', "'")):
+        where = "before that column" if line[:at].strip() else "on the previous line"
+        return f"; is a comma or a ] missing {where}?"
+    if written.lower() in _BOOLEAN_WORDS:
+        return "; write true or false, in lower case"
+    if not written or written[0] in "\"'#" or written.isdigit():
+        return ""
+    return "; strings must be quoted"
+
+
+@dataclass(frozen=True)
+class Document:
+    """A parsed TOML file with its name and source text."""
+
+    name: str
+    text: str
+    values: dict[str, object]
+
+    @cached_property
+    def _lines(self) -> dict[KeyPath, int]:
+        return locate_keys(self.text)
+
+    def place(self, path: KeyPath) -> str:
+        """Return the location of a key, such as ``dnslb.toml:12: port``.
+
+        Line numbers are computed on first use.
+        """
+        for length in range(len(path), 0, -1):
+            if line := self._lines.get(path[:length]):
+                return f"{self.name}:{line}: {format_key_path(path)}"
+        return f"{self.name}: {format_key_path(path)}"
+
+
+@dataclass(frozen=True, slots=True)
+class FromFile:
+    """The place in a TOML file where a value was set, for error messages."""
+
+    document: Document
+    path: KeyPath
+
+    def place(self, *below: str | int) -> str:
+        return self.document.place((*self.path, *below))
+
+    def below(self, *path: str | int) -> FromFile:
+        return FromFile(self.document, (*self.path, *path))
+
+
+# The pattern never backtracks: it uses possessive quantifiers (*+) and atomic groups (?>...).
+# Possessive groups are avoided because they are broken in Python 3.11.2 (Debian 12).
+_TOKEN = re.compile(
+    r"""
+      (?P<blank>[ \t\r]++|\#[^\n]*+)
+    | (?P<newline>\n)
+    | (?P<string>
+          \"{3}(?>(?:\\.|[^\\"]|"{1,2}(?!"))*)"{3,5}
+        | '{3}(?>(?:[^']|'{1,2}(?!'))*)'{3,5}
+        | "(?>(?:\\.|[^\\"\n])*)"
+        | '[^'\n]*+'
+      )
+    | (?P<mark>[\[\]{},=.])
+    | (?P<bare>[^\s\[\]{},=."'\#]++|.)
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+_ESCAPE = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|U([0-9A-Fa-f]{8})|(.))", re.DOTALL)
+_ESCAPED = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r"}
+
+
+def locate_keys(text: str) -> dict[KeyPath, int]:
+    """Return the line number (from 1) of each key path and array element in a valid TOML document.
+
+    Neither `tomllib` nor any other TOML library reports line numbers. The first occurrence of a key
+    is used. A bug in this scanner can only produce a wrong line number, never a wrong value.
+    """
+    return _Locator(text).locate()
+
+
+class _Locator:
+    """A minimal TOML scanner that records the line of each key.
+
+    ``_token`` is the next token, or "" at the end of the input.
+    """
+
+    def __init__(self, text: str) -> None:
+        self._tokens = _tokens(text)
+        self._lines: dict[KeyPath, int] = {}
+        self._kind, self._token, self._line = next(self._tokens)
+
+    def locate(self) -> dict[KeyPath, int]:
+        table: KeyPath = ()
+        elements: dict[KeyPath, int] = {}
+        while self._token:
+            if self._kind == "newline":
+                self._advance()
+            elif self._is_mark("["):
+                table = self._header(elements)
+            else:
+                self._pair(table)
+        return self._lines
+
+    def _advance(self) -> None:
+        self._kind, self._token, self._line = next(self._tokens)
+
+    def _is_mark(self, marks: str) -> bool:
+        """Return whether the next token is one of the punctuation characters in ``marks``.
+
+        The end of the input also counts, so that a loop that waits for one of them always stops.
+        """
+        return not self._token or (self._kind == "mark" and self._token in marks)
+
+    def _header(self, elements: dict[KeyPath, int]) -> KeyPath:
+        """Consume a ``[table]`` or ``[[table]]`` header and return its key path.
+
+        ``elements`` tracks the last index of each array of tables.
+        """
+        line, brackets = self._line, 0
+        while self._token and self._is_mark("["):
+            brackets += 1
+            self._advance()
+        path: KeyPath = ()
+        for part in self._key("]"):
+            if path in elements:
+                path = (*path, elements[path])
+            path = (*path, part)
+        self._note(path, line)
+        if brackets == 2:
+            elements[path] = elements.get(path, -1) + 1
+            path = (*path, elements[path])
+            self._note(path, line)
+        while self._token and self._is_mark("]"):
+            self._advance()
+        return path
+
+    def _key(self, end: str) -> list[str]:
+        parts = []
+        while not self._is_mark(end):
+            if not self._is_mark("."):
+                parts.append(_key_part(self._kind, self._token))
+            self._advance()
+        return parts if self._token else []
+
+    def _pair(self, table: KeyPath) -> None:
+        line = self._line
+        path = (*table, *self._key("="))
+        self._note(path, line)
+        self._advance()
+        self._value(path)
+
+    def _value(self, path: KeyPath) -> None:
+        if self._is_mark("["):
+            self._advance()
+            index = 0
+            while not self._is_mark("]"):
+                if self._kind == "newline" or self._is_mark(","):
+                    self._advance()
+                    continue
+                self._note((*path, index), self._line)
+                self._value((*path, index))
+                index += 1
+            self._advance()
+        elif self._is_mark("{"):
+            self._advance()
+            while not self._is_mark("}"):
+                if self._kind == "newline" or self._is_mark(","):
+                    self._advance()
+                else:
+                    self._pair(path)
+            self._advance()
+        else:
+            # A scalar such as 1.5 or 1979-05-27 07:32:00 spans several tokens.
+            self._advance()
+            while self._kind != "newline" and not self._is_mark(",]}"):
+                self._advance()
+
+    def _note(self, path: KeyPath, line: int) -> None:
+        for length in range(len(path), 0, -1):
+            if path[:length] in self._lines:
+                break
+            self._lines[path[:length]] = line
+
+
+def _tokens(text: str) -> Iterator[tuple[str, str, int]]:
+    """Yield the kind, text and line of each token, and then the end token indefinitely."""
+    line = 1
+    for match in _TOKEN.finditer(text):
+        kind, token = match.lastgroup or "", match[0]
+        if kind != "blank":
+            yield kind, token, line
+        line += token.count("\n")
+    while True:
+        yield "end", "", line
+
+
+def _key_part(kind: str, token: str) -> str:
+    if kind != "string" or token[0] == "'":
+        return token.strip("'") if kind == "string" else token
+    return _ESCAPE.sub(_unescape, token[1:-1])
+
+
+def _unescape(match: re.Match[str]) -> str:
+    digits = match[1] or match[2]
+    return chr(int(digits, 16)) if digits else _ESCAPED.get(match[3], match[3])

@@ -1,0 +1,186 @@
+"""Parses durations, percentages and secrets from their configuration syntax."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import stat
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NoReturn
+
+from dnslb.config.syntax.errors import cannot_read
+from dnslb.errors import InvalidValue
+from dnslb.net.system.file_io_timeouts import call_with_timeout, decode_text, read_file
+
+EXPECTED_DURATION = "a duration such as 30 (seconds), 250ms, 1.5s or 1h30m"
+EXPECTED_SHARE = 'a percentage from 0% to 100%, such as "50%"'
+
+_UNITS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
+_NUMBER = r"[0-9]{1,12}(?:\.[0-9]{1,9})?"
+_PLAIN = re.compile(_NUMBER)
+_PART = re.compile(rf"({_NUMBER})(ms|h|m|s)")
+_DURATION = re.compile(rf"(?:{_NUMBER}(?:ms|h|m|s)){{1,8}}")
+_DAYS = re.compile(r"([0-9]{1,6})d")
+_PERCENTAGE = re.compile(rf"({_NUMBER})%")
+
+
+def parse_duration(text: str) -> float:
+    """Parse a Go-style duration such as ``1h30m``, or a bare number of seconds, into seconds."""
+    if _PLAIN.fullmatch(text):
+        return float(text)
+    if days := _DAYS.fullmatch(text):
+        raise InvalidValue(f"days are not supported here; write {text!r} as {int(days[1]) * 24}h")
+    if not _DURATION.fullmatch(text):
+        raise InvalidValue(f"expected {EXPECTED_DURATION}")
+    return sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))
+
+
+def format_duration(seconds: float) -> str:
+    """Format ``seconds`` as a compact duration that `parse_duration` accepts."""
+    if 0 < seconds < 1:
+        return f"{seconds * 1000:.9g}ms"
+    hours, rest = divmod(seconds, 3600)
+    minutes, rest = divmod(rest, 60)
+    parts = [f"{n:.0f}{unit}" for n, unit in ((hours, "h"), (minutes, "m")) if n]
+    if rest or not parts:
+        parts.append(f"{rest:.9g}s")
+    return "".join(parts)
+
+
+def parse_percentage(text: str) -> float:
+    """Parse a percentage such as ``"50%"`` into a fraction (0.5).
+
+    A bare number is rejected, because 1 could mean 1% or 100%.
+    """
+    found = _PERCENTAGE.fullmatch(text)
+    share = float(found[1]) / 100 if found else -1.0
+    if not 0 <= share <= 1:
+        raise InvalidValue(f"expected {EXPECTED_SHARE}")
+    return share
+
+
+SECRET_BYTES_MAX = 65_536
+HIDDEN = "***"
+_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
+
+
+class Secret:
+    """A string that appears as ``***`` in logs, dumps, status output, errors and ``repr``.
+
+    Only `reveal` returns the value. ``file`` is the file that it was read from, if any.
+    """
+
+    __slots__ = ("__text", "file")
+
+    def __init__(self, text: str, file: Path | None = None) -> None:
+        self.__text = text
+        self.file = file
+
+    def reveal(self) -> str:
+        return self.__text
+
+    def read_again(self) -> Secret:
+        """Return a new secret with the current content of its file. This call blocks.
+
+        Returns this object if the secret has no file or the file cannot be read.
+        """
+        if self.file is not None:
+            with contextlib.suppress(InvalidValue):
+                return Secret(_from_file(str(self.file)), self.file)
+        return self
+
+    def refresh_in_place(self) -> bool:
+        """Reread the secret's file and update this object in place; return whether the value
+        changed.
+        """
+        before, self.__text = self.__text, self.read_again().reveal()
+        return self.__text != before
+
+    def fingerprint(self) -> str:
+        """Return the same text for every secret, so that rotating one changes no digest."""
+        return "Secret(***)"
+
+    def __repr__(self) -> str:
+        return f"Secret({HIDDEN})"
+
+    def __str__(self) -> str:
+        return HIDDEN
+
+    def __format__(self, spec: str) -> str:
+        return HIDDEN
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Secret) and other.reveal() == self.__text
+
+    def __hash__(self) -> int:
+        return hash(Secret)  # The hash is constant, because the secret's value can change.
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a secret cannot be copied or pickled")
+
+
+def read_secret(text: str, environ: Mapping[str, str]) -> Secret:
+    """Resolve a secret given as ``env:NAME``, ``file:PATH`` or a literal value.
+
+    Trailing newlines, as added by `echo` and editors, are removed. Raises `InvalidValue` with a
+    message that names the variable or file but never its content.
+    """
+    text = _trimmed(text)
+    scheme, colon, rest = text.partition(":")
+    if colon and scheme == "env":
+        return Secret(_from_variable(rest, environ))
+    if colon and scheme == "file":
+        return Secret(_from_file(rest), Path(rest))
+    if not text:
+        raise InvalidValue("expected a string, env:NAME or file:PATH, found only a line break")
+    return Secret(text)
+
+
+def _trimmed(text: str) -> str:
+    """Strip a leading byte-order mark, and trailing newlines and blank lines.
+
+    Spaces at the end of the last line are kept, because they may be part of a password.
+    """
+    text = text.removeprefix("\ufeff")
+    end = len(text.rstrip())
+    return text[:end] + text[end:].partition("\n")[0].rstrip("\r")
+
+
+def _from_variable(name: str, environ: Mapping[str, str]) -> str:
+    # Do not quote an invalid name: it may be the secret itself, written after env: by accident.
+    if not _VARIABLE.fullmatch(name):
+        raise InvalidValue("expected the name of an environment variable after env:")
+    if not (value := _trimmed(environ.get(name, ""))):
+        raise InvalidValue(f"environment variable {name} is unset or empty")
+    return value
+
+
+def _from_file(path: str) -> str:
+    try:
+        content = read_file(path, SECRET_BYTES_MAX)
+    except (OSError, ValueError) as error:
+        why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
+        raise InvalidValue(cannot_read(f"the secret file {path!r}", why)) from None
+    if len(content) > SECRET_BYTES_MAX:
+        raise InvalidValue(f"secret file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
+    try:
+        text = _trimmed(decode_text(content))
+    except UnicodeDecodeError:
+        # Drop the original exception, which contains the secret bytes.
+        raise InvalidValue(f"secret file {path!r} is not valid UTF-8") from None
+    if not text:
+        raise InvalidValue(f"secret file {path!r} is empty")
+    return text
+
+
+def is_world_readable(path: Path) -> bool:
+    """Return whether the file's mode is world-readable; parent directories are not checked."""
+    try:
+        return bool(call_with_timeout(path.stat).st_mode & stat.S_IROTH)
+    except (OSError, ValueError):
+        return False
+
+
+def world_readable_warning(path: Path) -> str:
+    return f"{str(path)!r} holds a secret but is world-readable; restrict it with chmod o-r"

@@ -1,0 +1,233 @@
+"""Parses a YAML file into nodes with line numbers, and extracts its comments.
+
+Size, nesting depth and alias expansion are limited while parsing. Tags never construct objects.
+Error messages never quote the file, because any line may contain a password.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+import yaml
+
+from dnslb.config.syntax.errors import Problem, cannot_read, lookalike_hint
+from dnslb.net.system.file_io_timeouts import decode_text, read_file
+
+FILE_BYTES_MAX = 1024 * 1024
+DEPTH_MAX = 20
+NODES_MAX = 100_000
+"""The maximum number of YAML nodes, with aliases expanded.
+
+A file with 20,000 endpoints has about 40,000.
+"""
+_TAG = "tag:yaml.org,2002:"
+_SCALARS = frozenset(_TAG + name for name in ("str", "int", "float", "bool", "null", "timestamp"))
+_BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
+_COMMENT = re.compile(r"(?<!\S)#.*")
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A YAML scalar, list or mapping with its first and last line, counted from 1.
+
+    Exactly one of ``text`` (scalar), ``items`` (list) and ``entries`` (mapping, in order) is set.
+    """
+
+    line: int
+    end_line: int
+    text: str | None = None
+    kind: str = ""
+    """The YAML type of a scalar: str, int, float, bool, null or timestamp."""
+    items: tuple[Node, ...] | None = None
+    entries: tuple[tuple[Node, Node], ...] | None = None
+    count: int = 1
+    """The number of nodes in this subtree, including this one."""
+
+    @property
+    def is_null(self) -> bool:
+        return self.kind == "null"
+
+
+class Comment(NamedTuple):
+    line: int
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class YamlFile:
+    name: str
+    lines: tuple[str, ...]
+    root: Node
+    comments: tuple[Comment, ...]
+
+    def place(self, line: int, key: str = "") -> str:
+        return f"{self.name}:{line}: {key}" if key else f"{self.name}:{line}"
+
+
+class _YamlError(Exception):
+    def __init__(self, line: int, sentence: str) -> None:
+        super().__init__(sentence)
+        self.line = line
+
+
+def read_yaml(path: str) -> YamlFile | Problem:
+    """Read and parse a YAML file, or return the error that prevents it."""
+    name = path if path.isprintable() else repr(path)
+    try:
+        content = read_file(path, FILE_BYTES_MAX)
+    except (OSError, ValueError) as error:
+        why = error.strerror if isinstance(error, OSError) else "invalid file name"
+        return Problem(name, cannot_read(name, why), is_self_contained=True)
+    if len(content) > FILE_BYTES_MAX:
+        return Problem(name, f"is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
+    try:
+        return parse_yaml(name, decode_text(content))
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
+
+
+def parse_yaml(name: str, text: str) -> YamlFile | Problem:
+    """Parse ``text`` as YAML, or return the error. ``name`` is the file name used in errors."""
+    try:
+        reading = _NodeBuilder(yaml.SafeLoader(text))
+        root = reading.document()
+    except _YamlError as refused:
+        return Problem(f"{name}:{refused.line}", str(refused))
+    except yaml.MarkedYAMLError as error:
+        mark = error.problem_mark or error.context_mark
+        said = error.problem or ""
+        # Omit PyYAML's message if it quotes the input, which may be part of a password.
+        why = f": {said}" if said and "'" not in said and '"' not in said else ""
+        if r"'\t'" in said:
+            why = ": found a tab; indent with spaces"
+        line = mark.line + 1 if mark else 1
+        # Search the previous line too for Unicode look-alikes of spaces, hyphens or quotes. YAML
+        # may report the resulting error one line later.
+        hint = lookalike_hint("".join(_BREAK.split(text)[max(line - 2, 0) : line]))
+        return Problem(f"{name}:{line}", f"invalid YAML{why}{hint}")
+    except yaml.YAMLError as error:
+        position = getattr(error, "position", 0)
+        line = len(_BREAK.findall(text[:position])) + 1
+        return Problem(f"{name}:{line}", "invalid YAML: unprintable character")
+    lines = tuple(_BREAK.split(text))
+    return YamlFile(name, lines, root, tuple(_comments(lines, reading.spans)))
+
+
+@dataclass(slots=True)
+class _NodeBuilder:
+    """Builds `Node` trees from PyYAML's event stream, without constructing Python objects."""
+
+    loader: yaml.SafeLoader
+    spans: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
+    """For each line, the column ranges that are inside a scalar."""
+    anchors: dict[str, Node] = field(default_factory=dict)
+    total: int = 0
+
+    def document(self) -> Node:
+        self.loader.get_event()
+        if self.loader.check_event(yaml.StreamEndEvent):
+            raise _YamlError(1, "is empty")
+        self.loader.get_event()
+        root = self._node(1)
+        self.loader.get_event()
+        if not self.loader.check_event(yaml.StreamEndEvent):
+            line = self.loader.get_event().start_mark.line + 1
+            raise _YamlError(line, "expected one YAML document, found a second one")
+        return root
+
+    def _node(self, depth: int) -> Node:
+        event = self.loader.get_event()
+        line = event.start_mark.line + 1
+        if depth > DEPTH_MAX:
+            raise _YamlError(
+                line, f"lists or mappings are nested more than {DEPTH_MAX} levels deep"
+            )
+        match event:
+            case yaml.AliasEvent():
+                node = self._alias(event.anchor, line)
+            case yaml.ScalarEvent():
+                node = self._scalar(event, line)
+            case yaml.SequenceStartEvent():
+                node = self._list(event, depth)
+            case _:
+                node = self._mapping(event, depth)
+        self.total += node.count if isinstance(event, yaml.AliasEvent) else 1
+        if self.total > NODES_MAX:
+            raise _YamlError(line, f"contains more than {NODES_MAX} values after expanding aliases")
+        if event.anchor is not None and not isinstance(event, yaml.AliasEvent):
+            self.anchors[event.anchor] = node
+        return node
+
+    def _alias(self, anchor: str, line: int) -> Node:
+        if (node := self.anchors.get(anchor)) is None:
+            raise _YamlError(line, "an alias refers to an undefined anchor")
+        return replace(node, line=line, end_line=line)
+
+    def _scalar(self, event: yaml.ScalarEvent, line: int) -> Node:
+        # PyYAML puts the end of a block scalar at the start of the following line.
+        end = max(line, event.end_mark.line + (event.end_mark.column > 0))
+        for number in range(line, end + 1):
+            start = event.start_mark.column if number == line else 0
+            stop = event.end_mark.column if number > event.end_mark.line else FILE_BYTES_MAX
+            self.spans.setdefault(number, []).append((start, stop))
+        tag = event.tag
+        if tag in (None, "!"):
+            tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)
+        if tag not in _SCALARS:
+            what = "a merge key (<<)" if tag == f"{_TAG}merge" else "a tagged value"
+            raise _YamlError(line, f"{what} is not supported; write out the plain value instead")
+        return Node(line, end, event.value, kind=tag.removeprefix(_TAG))
+
+    def _list(self, event: yaml.SequenceStartEvent, depth: int) -> Node:
+        line = self._require_untagged(event, "seq")
+        items = []
+        while not self.loader.check_event(yaml.SequenceEndEvent):
+            items.append(self._node(depth + 1))
+        return self._close_collection(line, items, Node(line, line, items=tuple(items)))
+
+    def _mapping(self, event: yaml.MappingStartEvent, depth: int) -> Node:
+        line = self._require_untagged(event, "map")
+        entries = []
+        while not self.loader.check_event(yaml.MappingEndEvent):
+            key = self._node(depth + 1)
+            if key.text is None:
+                raise _YamlError(key.line, "a key must be a string, not a list or a mapping")
+            entries.append((key, self._node(depth + 1)))
+        inner = [node for entry in entries for node in entry]
+        return self._close_collection(line, inner, Node(line, line, entries=tuple(entries)))
+
+    def _require_untagged(self, event: yaml.CollectionStartEvent, kind: str) -> int:
+        line: int = event.start_mark.line + 1
+        if event.tag not in (None, "!", _TAG + kind):
+            raise _YamlError(line, "a tagged value is not supported; remove the tag")
+        return line
+
+    def _close_collection(self, line: int, inner: list[Node], node: Node) -> Node:
+        """Consume the end event of a list or mapping, and return ``node`` with its last line and
+        size.
+
+        The end mark of a block collection is at the start of the next one, so the last child gives
+        the line.
+        """
+        event = self.loader.get_event()
+        is_block = event.start_mark.index == event.end_mark.index
+        end = (
+            max((n.end_line for n in inner), default=line) if is_block else event.end_mark.line + 1
+        )
+        return replace(node, end_line=end, count=1 + sum(n.count for n in inner))
+
+
+def _comments(lines: tuple[str, ...], spans: dict[int, list[tuple[int, int]]]) -> Iterator[Comment]:
+    """Yield the comments of the file, ignoring any ``#`` inside a scalar."""
+    for number, line in enumerate(lines, 1):
+        if "#" not in line:
+            continue
+        masked = line
+        for start, stop in spans.get(number, ()):
+            masked = masked[:start] + "x" * len(masked[start:stop]) + masked[stop:]
+        if match := _COMMENT.search(masked):
+            yield Comment(number, line[match.start() :])

@@ -1,0 +1,127 @@
+"""Parses the endpoints of a load balancer with ``record = "CNAME"``, and validates its settings."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterator, Mapping
+from dataclasses import replace
+
+from dnslb.config.syntax.errors import describe_found
+from dnslb.config.tables.kubernetes_source import K8S
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import (
+    Endpoint,
+    EndpointSource,
+    LoadBalancer,
+    cname_endpoint,
+)
+from dnslb.model.cname import APEX_ADVICE, to_target
+from dnslb.model.names import plain_name
+
+TARGET = "target"
+_LAST_RESORT = (
+    "when all targets are down, the CNAME stays as it is. To fall back to another host, add "
+    "it as an endpoint with the highest priority number, such as { monitor = "
+    '"https://sorry.example.net/", priority = 9 }'
+)
+_PATH_IN_URL = "checks are not auto-detected; put the path in each endpoint's URL"
+_UNSUPPORTED: Mapping[str, tuple[object, str]] = {
+    "min-published": (1, "a CNAME always has exactly one target; remove this key"),
+    "when-all-down": ("keep", _LAST_RESORT),
+    "fallback": ([], _LAST_RESORT),
+    "hold": (
+        False,
+        (
+            "dnslb keeps no idle connection to a CNAME target, whose addresses can change; remove "
+            "this key"
+        ),
+    ),
+    "path": (None, _PATH_IN_URL),
+    "options-path": (None, _PATH_IN_URL),
+}
+"""The keys that do not apply to a CNAME load balancer.
+
+Each maps to the only value that is accepted for it (None if no value is), and to the explanation
+for the error message.
+"""
+
+
+def find_errors(
+    name: str, table: Mapping[str, object], zones: Container[str]
+) -> Iterator[tuple[str, str]]:
+    """Yield the key and the message of each setting that a CNAME load balancer cannot have.
+
+    ``zones`` has the zones that the configuration lists. The apex of any other zone is refused when
+    the provider is read.
+    """
+    if name in zones and table.get("proxied") is not True:
+        yield "record", f"{name} is the apex of its zone, which cannot be a CNAME; {APEX_ADVICE}"
+    for key, (harmless, why) in _UNSUPPORTED.items():
+        if key in table and table[key] != harmless:
+            yield key, f'cannot be used with record = "CNAME": {why}'
+    sources = raw if isinstance(raw := table.get("endpoints-from"), list) else [raw]
+    if any(str(one).partition("?")[0].rstrip("/") == f"{K8S}nodes" for one in sources):
+        advice = 'remove record = "CNAME", or use a Service, Ingress or Gateway'
+        yield (
+            "endpoints-from",
+            f"{K8S}nodes provides only IP addresses, but a CNAME needs a host name; {advice}",
+        )
+
+
+def read_endpoint(
+    name: str, item: object, read: Callable[[object], Endpoint | EndpointSource]
+) -> Endpoint:
+    """Parse one endpoint of the CNAME load balancer ``name``, or raise `InvalidValue`.
+
+    ``read`` parses an endpoint of a load balancer that publishes addresses.
+    """
+    target = None
+    if isinstance(item, str) and "://" not in item:
+        raise InvalidValue(
+            'with record = "CNAME", an endpoint is a URL with a host name, such as '
+            f'"https://a.cdn.example/"; {describe_found(item)}'
+        )
+    if isinstance(item, dict):
+        if "address" in item:
+            raise InvalidValue(
+                'address cannot be used with record = "CNAME"; set target to a host name instead'
+            )
+        item = dict(item)
+        if (given := item.pop(TARGET, None)) is not None:
+            if not isinstance(given, str):
+                raise InvalidValue(f"expected target to be a host name, {describe_found(given)}")
+            target = to_target(given)
+            if isinstance(url := item.get("monitor"), str) and url.startswith("exec:///"):
+                item["monitor"] = url.replace("//", f"//{target}", 1)
+    endpoint = read(item)
+    if isinstance(endpoint, EndpointSource):
+        host, (pattern,) = to_target(endpoint.place), endpoint.patterns
+        endpoint = replace(pattern, monitor=replace(pattern.monitor, host=host), address=host)
+    elif target is None:
+        raise InvalidValue(
+            f"a CNAME cannot point to the address {endpoint.address}; put a host name in the URL, "
+            'or write { monitor = URL, target = "HOST" }'
+        )
+    target = target or endpoint.address
+    if f"{plain_name(name)}." in (target, endpoint.monitor.host):
+        raise InvalidValue(f"{plain_name(name)} cannot be its own endpoint; use another host name")
+    # ``name`` is empty if the load balancer's name is invalid. That error has already been
+    # reported, so a placeholder will do.
+    return cname_endpoint(name or "invalid", endpoint, target)
+
+
+def find_loop(lb: LoadBalancer, others: Mapping[str, LoadBalancer]) -> str | None:
+    """Describe the CNAME loop that ``lb`` could form with ``others``, or return None."""
+    suffix = lb.name.removeprefix(plain_name(lb.name))
+    paths: list[tuple[str, ...]] = [(lb.name,)]
+    seen = {lb.name}
+    while paths:
+        path = paths.pop()
+        for target in others.get(path[-1], lb).addresses:
+            name = target.removesuffix(".") + suffix
+            if name == lb.name:
+                chain = " -> ".join(map(plain_name, (*path, name)))
+                return f"these targets could form a CNAME loop: {chain}; remove one of them"
+            if name in others and name not in seen:
+                seen.add(name)
+                paths.append((*path, name))
+    return None

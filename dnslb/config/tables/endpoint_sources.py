@@ -1,0 +1,101 @@
+"""Parses discovery sources: a host name in an endpoint's URL, or an ``endpoints-from`` entry."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from dnslb.config.syntax.errors import describe_found
+from dnslb.config.tables.kubernetes_source import K8S, read_url
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource
+from dnslb.model.checks.exec_check import EXEC
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
+from dnslb.model.names import to_name
+
+SOURCES_MAX = 20
+"""Maximum number of ``endpoints-from`` entries per load balancer."""
+SOURCE_LENGTH_MAX = 1024
+SRV = "srv://"
+EXPECTED_SOURCE = (
+    'the absolute path of a file, such as "/etc/dnslb/web.json", '
+    'an SRV record, such as "srv://_http._tcp.web.example.org", '
+    'or Kubernetes objects, such as "k8s://nodes?check=tcp:80"'
+)
+_URL = re.compile(r"(\w+://)([^/:@\[\]]+)([:/].*)", re.DOTALL)
+_PING_URL = re.compile(r"(ping://)([^/:@\[\]]+)()")
+_NUMBER = re.compile(r"[0-9]+|0x[0-9a-f]*|.", re.IGNORECASE)
+
+
+def split_host_name(url: str) -> tuple[str, str]:
+    """Split an endpoint's URL into its host name and the URL with `ANY_ADDRESS` as the host.
+
+    If the host is, or looks like, an IP address, return "" and the unchanged URL. A trailing dot is
+    kept, because it disables the resolver's search domains.
+    """
+    # An @ in the URL means that what looks like the host may be a user name, so do not treat it as
+    # a host name. Exec checks are exempt, because their arguments may contain @.
+    is_login = "@" in url and not url.startswith(f"{EXEC}:")
+    match = None if is_login else _URL.fullmatch(url) or _PING_URL.fullmatch(url)
+    if match is None or _NUMBER.fullmatch(match[2].removesuffix(".").rpartition(".")[2]):
+        return "", url
+    return _to_host(match[2]), f"{match[1]}{ANY_ADDRESS}{match[3]}"
+
+
+def _to_host(text: str) -> str:
+    return to_name(text) + ("." if text.endswith(".") else "")
+
+
+def read_sources(
+    raw: object, plain: Mapping[str, Any], http: Mapping[str, Any], **options: Any
+) -> tuple[EndpointSource, ...]:
+    """Parse the value of ``endpoints-from`` into discovery sources.
+
+    ``plain`` and ``http`` are the `Monitor` options for TCP and HTTP checks, and ``options`` are
+    the `Endpoint` options. Raises `InvalidValue`.
+    """
+    texts = raw if isinstance(raw, list) else [raw]
+    if not texts:
+        raise InvalidValue(f"expected {EXPECTED_SOURCE}, found an empty list")
+    if len(texts) > SOURCES_MAX:
+        raise InvalidValue(f"expected at most {SOURCES_MAX} discovery sources, found {len(texts)}")
+    sources = tuple(_read_source(text, plain, http, options) for text in texts)
+    if len({source.place for source in sources}) < len(sources):
+        raise InvalidValue("a discovery source is listed twice")
+    return sources
+
+
+def _read_source(
+    text: object, plain: Mapping[str, Any], http: Mapping[str, Any], options: Mapping[str, Any]
+) -> EndpointSource:
+    def pattern(protocol: str, path: str = "", port: int = 1) -> Endpoint:
+        more = http if protocol in HTTP_PROTOCOLS else plain
+        monitor = Monitor.from_url(f"{protocol}://{ANY_ADDRESS}:{port}{path}", **more)
+        return Endpoint(monitor, ANY_ADDRESS, **options)
+
+    if isinstance(text, str) and text.startswith(K8S):
+        if len(text) > SOURCE_LENGTH_MAX:
+            raise InvalidValue(f"a k8s:// URL may have at most {SOURCE_LENGTH_MAX} characters")
+        source, check = read_url(text)
+        endpoint = pattern(check.protocol, check.path, check.port)
+        return EndpointSource(source.place, (replace(endpoint, priority=check.priority),))
+    if isinstance(text, str) and len(text) <= SOURCE_LENGTH_MAX and text.isprintable():
+        if text.startswith("/"):
+            return EndpointSource(text, (pattern("tcp"), pattern("http")))
+        if text.startswith(SRV):
+            name, slash, path = text.removeprefix(SRV).partition("/")
+            if not name:
+                raise InvalidValue("srv:// needs a name, such as srv://_http._tcp.web.example.org")
+            name = _to_host(name)
+            return EndpointSource(SRV + name, (pattern(_protocol_of(name, slash), slash + path),))
+    raise InvalidValue(f"expected {EXPECTED_SOURCE}, {describe_found(text)}")
+
+
+def _protocol_of(name: str, slash: str) -> str:
+    """Return the health check protocol for SRV targets, based on the service name."""
+    service = name.split(".")[:2]
+    if "_https" in service:
+        return "https"
+    return "http" if "_http" in service or slash else "tcp"

@@ -1,0 +1,20 @@
+"""Parses the ``[guard]`` table of the configuration file, which sets the withdrawal limits."""
+
+from __future__ import annotations
+
+from dnslb.config.syntax.errors import ProblemCollector, describe_found
+from dnslb.config.syntax.toml import FromFile
+from dnslb.config.tables.table_keys import GUARD_KEYS, read_keys
+from dnslb.model.state.decision_settings import GuardSettings
+
+
+def read_guard(table: object, origin: FromFile, findings: ProblemCollector) -> GuardSettings:
+    """Parse the ``[guard]`` table.
+
+    An invalid value is recorded as an error and keeps its default.
+    """
+    if not isinstance(table, dict):
+        findings.error(origin.place(), f"expected a table [guard], {describe_found(table)}")
+        return GuardSettings()
+    unknown = "unknown [guard] key"
+    return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, findings, unknown=unknown))

@@ -1,0 +1,160 @@
+"""Parses the headers, credentials and CA file of HTTP health checks and webhooks."""
+
+from __future__ import annotations
+
+import binascii
+import contextlib
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from dnslb.config.syntax.errors import cannot_read
+from dnslb.config.syntax.flag_types import SensitiveValueError, ValueKind, list_of
+from dnslb.config.syntax.value_parsing import Secret, is_world_readable, read_secret
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.checks.http_options import SourcedValue
+from dnslb.net.pem_diagnosis import find_damage
+from dnslb.net.system.file_io_timeouts import read_file
+
+CA_BYTES_MAX = 256 * 1024
+_SECRET_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})
+_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
+
+
+def _pair(text: str) -> tuple[str, str]:
+    name, equals, value = text.partition("=")
+    if not equals:
+        raise SensitiveValueError(f"expected {HEADERS.expected}")
+    return name.strip(), value.strip()
+
+
+HEADERS: ValueKind[Any] = replace(
+    list_of(
+        ValueKind(
+            "NAME=VALUE",
+            'a table such as { Authorization = "env:TOKEN", X-Probe = "dnslb" }',
+            _pair,
+        )
+    ),
+    is_table=True,
+)
+
+
+def read_headers(
+    pairs: tuple[tuple[str, str], ...], environ: Mapping[str, str]
+) -> tuple[tuple[str, SourcedValue], ...]:
+    """Return the headers with their ``env:`` and ``file:`` references resolved.
+
+    Raises `InvalidValue`, also for a credential header that is written in plain text.
+    """
+    headers = []
+    for name, given in pairs:
+        if given.startswith(("env:", "file:")):
+            try:
+                headers.append((name, SourcedValue(given, read_secret(given, environ).reveal())))
+            except InvalidValue as error:
+                raise InvalidValue(f"{name}: {error}") from error
+        elif name.lower() in _SECRET_HEADERS:
+            raise InvalidValue(
+                f"the {name} header must not be written in plain text; use env:NAME or file:PATH"
+            )
+        else:
+            headers.append((name, SourcedValue(given, given)))
+    return tuple(headers)
+
+
+LOGIN = ("user", "password", "token")
+"""The keys that are combined into the Authorization header."""
+AUTHORIZATION = "Authorization"
+
+
+def read_login(
+    user: str | None, password: Secret | None, token: Secret | None, environ: Mapping[str, str]
+) -> str | None:
+    """Return the Authorization header value for Basic (RFC 7617) or Bearer (RFC 6750) credentials.
+
+    Returns None without credentials. Raises `InvalidValue` if they are incomplete or conflicting.
+    """
+    if token is not None:
+        if user is not None or password is not None:
+            raise InvalidValue(
+                "token cannot be combined with user and password; use only one authentication "
+                "method"
+            )
+        text = token.reveal()
+        # RFC 6750 allows no space in a token, so a value with one already includes its scheme.
+        return text if " " in text else f"Bearer {text}"
+    if user is None and password is None:
+        return None
+    if user is None or password is None:
+        raise InvalidValue(
+            f"user and password must be set together, but {'password' if user else 'user'} is "
+            "missing"
+        )
+    name = read_secret(user, environ).reveal()
+    if ":" in name:
+        raise InvalidValue("user must not contain a colon (HTTP Basic authentication, RFC 7617)")
+    return f"Basic {b64encode(f'{name}:{password.reveal()}'.encode()).decode()}"
+
+
+def _secret_forms(value: str) -> Iterator[str]:
+    """Yield the strings to redact for a header: its value, token and any Basic password."""
+    yield value
+    scheme, _, rest = value.partition(" ")
+    if rest:
+        yield rest
+    if scheme.lower() == "basic":
+        with contextlib.suppress(binascii.Error, UnicodeDecodeError):
+            yield b64decode(rest).decode().partition(":")[2]
+
+
+def secrets_in(headers: Iterable[tuple[str, SourcedValue]]) -> set[Secret]:
+    """Return the secrets in headers that came from ``env:``, ``file:`` or credentials."""
+    values = {value.value for _, value in headers if value.source != value.value}
+    return {Secret(form) for value in values for form in _secret_forms(value) if form}
+
+
+def world_readable_files(headers: Iterable[tuple[str, SourcedValue]]) -> Iterator[Path]:
+    """Yield the world-readable files among those that header values are read from."""
+    for _, value in headers:
+        if value.source.startswith("file:"):
+            path = Path(value.source.removeprefix("file:"))
+            if is_world_readable(path):
+                yield path
+
+
+def secrets_in_headers(loadbalancers: Iterable[LoadBalancer]) -> set[Secret]:
+    """Return the secrets in health check headers and passwords, which logs must not show."""
+    options = {e.monitor.http for lb in loadbalancers for e in lb.configured if e.monitor.http}
+    passwords = {e.monitor.password for lb in loadbalancers for e in lb.configured}
+    found = secrets_in({header for one in options for header in one.headers})
+    return found | {Secret(one.value) for one in passwords if one is not None}
+
+
+def read_ca(path: Path) -> tuple[SourcedValue, str | None]:
+    """Read the certificates from a PEM file, dropping any other content.
+
+    Also returns a warning if a certificate is incomplete. Raises `InvalidValue`.
+    """
+    import ssl  # noqa: PLC0415 - lazy: few need it
+
+    try:
+        content = read_file(path, CA_BYTES_MAX)
+    except (OSError, ValueError) as error:
+        why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
+        raise InvalidValue(cannot_read(repr(str(path)), why)) from error
+    if len(content) > CA_BYTES_MAX:
+        raise InvalidValue(f"{str(path)!r} is larger than {CA_BYTES_MAX} bytes")
+    pem = b"\n".join(_CERTIFICATE.findall(content)).decode("ascii")
+    if not pem:
+        raise InvalidValue(f"{str(path)!r} contains no PEM certificate")
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
+    except ssl.SSLError as error:
+        raise InvalidValue(f"{str(path)!r} contains a corrupt certificate") from error
+    damage = find_damage(content, one_line_is_enough=True)
+    return SourcedValue(str(path), pem), damage and f"{str(path)!r}, {damage}, and is ignored"

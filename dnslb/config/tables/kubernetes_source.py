@@ -1,0 +1,205 @@
+"""Parses the ``k8s://`` URLs of ``endpoints-from``.
+
+    k8s://nodes?check=tcp:80&selector=edge%3Dyes
+    k8s://NAMESPACE/services/NAME?check=https:443/healthz&kubeconfig=/etc/dnslb/ams.yaml
+
+Errors never quote a whole URL or an unknown parameter's value, where a token may have been pasted.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Literal, NamedTuple
+from urllib.parse import quote, unquote, unquote_plus
+
+from dnslb.config.syntax.errors import steering_hint, typo_hint
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import PRIORITY_MAX
+from dnslb.model.balancers.site_names import to_site
+from dnslb.model.checks.monitor import HTTP_PORTS
+
+K8S = "k8s://"
+K8S_FEATURE = "Endpoint discovery with k8s://"
+Resource = Literal["nodes", "services", "ingresses", "gateways"]
+_NAMESPACED: tuple[Resource, ...] = ("services", "ingresses", "gateways")
+_PARAMETERS = (
+    "check",
+    "check-address",
+    "kubeconfig",
+    "context",
+    "site",
+    "priority",
+    "selector",
+    "publish",
+)
+_FORMS = (
+    "expected k8s://nodes or k8s://NAMESPACE/RESOURCE/NAME, where RESOURCE is services, ingresses "
+    "or gateways"
+)
+_CHECK_EXAMPLES = "check=tcp:80, check=http:80/ready or check=https:443/healthz"
+_CHECK = re.compile(r"(tcp|https?)(?::([0-9]{1,5}))?(/.*)?")
+_NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
+_OBJECT_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
+_KEY, _VALUE = r"[A-Za-z0-9][-\w./]*", r"[-\w.]*"
+_REQUIREMENT = (
+    rf"(! ?{_KEY}|{_KEY}( ?(==?|!=|<|>) ?{_VALUE}| (in|notin) ?\({_VALUE}(,{_VALUE})*\))?)"
+)
+_SELECTOR = re.compile(rf"{_REQUIREMENT}(,{_REQUIREMENT})*", re.ASCII)
+
+
+class KubernetesSource(NamedTuple):
+    """The Kubernetes objects that a discovery source reads, and how their addresses are used."""
+
+    resource: Resource
+    namespace: str = ""
+    name: str = ""
+    selector: str = ""
+    """The label selector for nodes; "" selects all nodes."""
+    publish: str = ""
+    """Which addresses to publish: ``internal``, ``external``, or "" for the default.
+
+    The default is a node's external address, and every address in another object's status.
+    """
+    checks_external: bool = False
+    """Whether a node is checked at its external address instead of its internal one."""
+    kubeconfig: str = ""
+    """The path of the kubeconfig; "" for the cluster in which dnslb runs."""
+    context: str = ""
+    """The kubeconfig's context; "" for the one that is current at startup."""
+    site: str = ""
+    """The site of all endpoints; "" takes a node's site from its zone label."""
+
+    @property
+    def place(self) -> str:
+        """The canonical URL, under which the discovered endpoints are stored.
+
+        It omits ``check`` and ``priority``, so that sources that differ only in them share a watch.
+        """
+        path = f"{self.namespace}/{self.resource}/{self.name}" if self.name else self.resource
+        values = {
+            "selector": self.selector,
+            "publish": self.publish,
+            "check-address": "external" if self.checks_external else "",
+            "kubeconfig": self.kubeconfig,
+            "context": self.context,
+            "site": self.site,
+        }
+        query = "&".join(f"{key}={quote(value)}" for key, value in values.items() if value)
+        return f"{K8S}{path}?{query}".removesuffix("?")
+
+
+class SourceCheck(NamedTuple):
+    """The health check and the priority of all endpoints of a source."""
+
+    protocol: str
+    port: int
+    path: str
+    priority: int = 0
+
+
+def read_url(url: str) -> tuple[KubernetesSource, SourceCheck]:
+    """Parse a configured ``k8s://`` URL. Raises `InvalidValue`."""
+    source = read_place(url)
+    given = _read_parameters(url)
+    if (check := given.get("check")) is None:
+        raise InvalidValue(
+            f"the source {source.place} has no health check; add a parameter such as "
+            f"{_CHECK_EXAMPLES}"
+        )
+    priority = given.get("priority", "0")
+    if not (re.fullmatch("[0-9]{1,4}", priority) and int(priority) <= PRIORITY_MAX):
+        raise InvalidValue(
+            f"invalid parameter priority: expected a whole number from 0 to {PRIORITY_MAX}"
+        )
+    return source, _read_check(check)._replace(priority=int(priority))
+
+
+def read_place(url: str) -> KubernetesSource:
+    """Parse a ``k8s://`` URL, ignoring its health check. Raises `InvalidValue`."""
+    source = _read_path(url.removeprefix(K8S).partition("?")[0])
+    given = _read_parameters(url)
+    for key in ("selector", "check-address"):
+        if key in given and source.resource != "nodes":
+            raise InvalidValue(f"the parameter {key} applies only to k8s://nodes; remove it")
+    for key in ("publish", "check-address"):
+        if given.get(key, "external") not in ("internal", "external"):
+            raise InvalidValue(f"invalid parameter {key}: expected internal or external")
+    publish = given.get("publish", "")
+    if not given.get("kubeconfig", "/").startswith("/"):
+        raise InvalidValue(
+            "invalid parameter kubeconfig: expected an absolute path, such as /etc/dnslb/ams.yaml"
+        )
+    return source._replace(
+        selector=_read_selector(given["selector"]) if "selector" in given else "",
+        publish="" if (source.resource, publish) == ("nodes", "external") else publish,
+        checks_external=given.get("check-address") == "external",
+        context=given.get("context", ""),
+        kubeconfig=given.get("kubeconfig", ""),
+        site=to_site(given["site"]) if "site" in given else "",
+    )
+
+
+def _read_path(path: str) -> KubernetesSource:
+    if "@" in path or ":" in path:
+        raise InvalidValue(
+            "a k8s:// URL cannot contain a server or credentials; to read another cluster, add "
+            "the parameter kubeconfig=/PATH"
+        )
+    match path.removesuffix("/").split("/"):
+        case ["nodes"]:
+            return KubernetesSource("nodes")
+        case [namespace, word, name]:
+            resource = next((one for one in _NAMESPACED if one == word), None)
+            if resource is None:
+                hint = typo_hint(word.lower(), _NAMESPACED)
+                raise InvalidValue(f"invalid k8s:// URL: {_FORMS}{hint}")
+            for what, text, pattern in (
+                ("namespace", namespace, _NAMESPACE),
+                ("object name", name, _OBJECT_NAME),
+            ):
+                if not pattern.fullmatch(text):
+                    raise InvalidValue(
+                        f"invalid {what} {text[:80]!r} in a k8s:// URL: expected a Kubernetes "
+                        "name of lower-case letters, digits and hyphens"
+                    )
+            return KubernetesSource(resource, namespace, name)
+    raise InvalidValue(f"invalid k8s:// URL: {_FORMS}")
+
+
+def _read_parameters(url: str) -> dict[str, str]:
+    given: dict[str, str] = {}
+    for pair in filter(None, url.partition("?")[2].split("&")):
+        key, _, text = pair.partition("=")
+        if key not in _PARAMETERS:
+            hint = steering_hint(key) or typo_hint(key.lower(), _PARAMETERS)
+            hint = hint or f"; expected {', '.join(_PARAMETERS)}"
+            raise InvalidValue(f"unknown parameter {key[:20]!r} in a k8s:// URL{hint}")
+        if key in given:
+            raise InvalidValue(f"the parameter {key} appears twice in a k8s:// URL")
+        # Decode "+" as a space only in the selector; a file or URL path may contain a real "+".
+        given[key] = (unquote_plus if key == "selector" else unquote)(text).strip()
+        if not (given[key] and given[key].isprintable()):
+            raise InvalidValue(f"the parameter {key} in a k8s:// URL is empty or not printable")
+    return given
+
+
+def _read_selector(text: str) -> str:
+    selector = re.sub(r" ?, ?|\( | \)", lambda found: found[0].strip(), " ".join(text.split()))
+    if not _SELECTOR.fullmatch(selector):
+        raise InvalidValue(
+            f"invalid label selector {text[:80]!r}: expected the syntax of kubectl get nodes -l, "
+            "such as selector=edge=yes,pool!=spot"
+        )
+    return selector
+
+
+def _read_check(text: str) -> SourceCheck:
+    if found := _CHECK.fullmatch(text):
+        protocol, path = found[1], found[3] or ""
+        port = int(found[2] or next((p for one, p in HTTP_PORTS.items() if one == protocol), 0))
+        if 0 < port <= 65535 and not (path and protocol == "tcp"):
+            return SourceCheck(protocol, port, path)
+    raise InvalidValue(
+        f"invalid check {text[:80]!r} in a k8s:// URL: expected tcp, http or https and a port, "
+        f"such as {_CHECK_EXAMPLES}"
+    )

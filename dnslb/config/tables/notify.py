@@ -1,0 +1,225 @@
+"""Parses the ``[notify]`` table, which configures alert notifications and the heartbeat."""
+
+from __future__ import annotations
+
+import binascii
+import re
+import shutil
+from base64 import b64decode
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from urllib.parse import urlsplit
+
+from dnslb.config.syntax.errors import ProblemCollector, describe_found
+from dnslb.config.syntax.flag_types import URL, is_loopback
+from dnslb.config.syntax.toml import FromFile
+from dnslb.config.syntax.value_parsing import Secret, world_readable_warning
+from dnslb.config.tables.http_options import (
+    AUTHORIZATION,
+    LOGIN,
+    read_headers,
+    read_login,
+    secrets_in,
+    world_readable_files,
+)
+from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
+from dnslb.errors import InvalidValue
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.net.system.file_io_timeouts import call_with_timeout
+
+KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
+"""The signing key lengths that the Standard Webhooks specification allows."""
+_KEY_PREFIX = "whsec_"
+_URL = re.compile(
+    r"([A-Za-z]+://)([\w.~!$&'()*+,;=:%-]*@)?([^/?#@\s]+)([/?][\x21\x22\x24-\x7e]*)?", re.ASCII
+)
+"""Matches a URL; the groups are the scheme, credentials, host with port, and path with query."""
+
+
+@dataclass(frozen=True, slots=True)
+class NotifyConfig:
+    """The notification settings. Alerts go to ``command`` or ``webhook``; at most one is set."""
+
+    command: tuple[str, ...] = ()
+    webhook: Secret | None = None
+    webhook_secret: Secret | None = None
+    """The key that signs webhook requests, or None to send them unsigned."""
+    webhook_headers: tuple[tuple[str, SourcedValue], ...] = ()
+    user: str | None = None
+    password: Secret | None = None
+    token: Secret | None = None
+    login: Secret | None = None
+    """The Authorization header value built from ``user`` and ``password``, or from ``token``."""
+    heartbeat: Secret | None = None
+    """The URL that is requested periodically while dnslb is working (a dead man's switch)."""
+
+    @property
+    def sends_alerts(self) -> bool:
+        """Whether a command or a webhook is configured to receive alerts."""
+        return bool(self.command) or self.webhook is not None
+
+    @property
+    def receiver(self) -> str | None:
+        """A description of the alert receiver that is safe to log.
+
+        It omits the webhook's path and the command's arguments, which may be secret.
+        """
+        if self.webhook is not None:
+            return f"the webhook at {_host(self.webhook)}"
+        return f"the command {self.command[0]}" if self.command else None
+
+    @property
+    def heartbeat_receiver(self) -> str | None:
+        return None if self.heartbeat is None else f"the heartbeat at {_host(self.heartbeat)}"
+
+    @property
+    def secrets(self) -> tuple[Secret, ...]:
+        texts = secrets_in(self.headers)
+        given = (self.webhook, self.webhook_secret, self.password, self.token, self.heartbeat)
+        return (*texts, *(one for one in given if one is not None))
+
+    @property
+    def headers(self) -> tuple[tuple[str, SourcedValue], ...]:
+        """All configured webhook headers, including Authorization."""
+        login = self.login
+        more = ((AUTHORIZATION, SourcedValue("", login.reveal())),) if login else ()
+        return (*self.webhook_headers, *more)
+
+    @property
+    def key(self) -> bytes | None:
+        """The decoded webhook signing key. Raises ValueError if the secret is not a valid key."""
+        if self.webhook_secret is None:
+            return None
+        key = b64decode(self.webhook_secret.reveal().removeprefix(_KEY_PREFIX), validate=True)
+        if not KEY_BYTES_MIN <= len(key) <= KEY_BYTES_MAX:
+            raise ValueError
+        return key
+
+
+def read_notify(
+    table: object, origin: FromFile, environ: Mapping[str, str], findings: ProblemCollector
+) -> NotifyConfig | None:
+    """Parse the ``[notify]`` table, or record an error and return None."""
+    if not isinstance(table, dict):
+        findings.error(origin.place(), f"expected a table [notify], {describe_found(table)}")
+        return None
+    read = read_keys(table, NOTIFY_KEYS, origin, environ, findings)
+    header_flag = NotifyKeys.webhook_headers
+    if header_flag.field_name in read:
+        pairs = read.pop(header_flag.field_name)
+        headers = _read_headers(pairs, origin.below(header_flag.key), environ, findings)
+        if headers is not None:
+            read[header_flag.field_name] = headers
+    if len(read) < len(table.keys() & NOTIFY_KEYS):
+        return None
+    config = NotifyConfig(**read)
+    try:
+        config = with_login(config, environ)
+        HttpOptions(headers=config.headers)
+    except InvalidValue as error:
+        findings.error(origin.place(), str(error))
+        return None
+    if config.command and config.webhook is not None:
+        findings.error(origin.place(), "command and webhook are both set; keep only one of them")
+        return None
+    if not config.sends_alerts and config.heartbeat is None:
+        findings.error(
+            origin.place(), "no destination is configured; set command, webhook or heartbeat"
+        )
+        return None
+    if config.command:
+        _check_command(config, origin, findings)
+    if config.webhook is None:
+        for key in ("webhook-secret", "webhook-headers", *LOGIN):
+            if key in table:
+                findings.warn(origin.place(key), "has no effect without webhook")
+    else:
+        _check_url(config.webhook, origin.below("webhook"), findings)
+        _check_key(config, origin, findings)
+    if config.heartbeat is not None:
+        _check_url(config.heartbeat, origin.below("heartbeat"), findings)
+    return config
+
+
+def with_login(config: NotifyConfig, environ: Mapping[str, str]) -> NotifyConfig:
+    """Return ``config`` with the Authorization header built from its current credentials.
+
+    Raises `InvalidValue`.
+    """
+    text = read_login(config.user, config.password, config.token, environ)
+    return replace(config, login=None if text is None else Secret(text))
+
+
+def _read_headers(
+    pairs: tuple[tuple[str, str], ...],
+    origin: FromFile,
+    environ: Mapping[str, str],
+    findings: ProblemCollector,
+) -> tuple[tuple[str, SourcedValue], ...] | None:
+    """Resolve and validate the webhook headers, or record an error and return None."""
+    try:
+        headers = read_headers(pairs, environ)
+        HttpOptions(headers=headers)  # The constructor raises `InvalidValue` for invalid headers.
+    except InvalidValue as error:
+        findings.error(origin.place(), str(error))
+        return None
+    for path in world_readable_files(headers):
+        findings.warn(origin.place(), world_readable_warning(path))
+    return headers
+
+
+def _check_command(config: NotifyConfig, origin: FromFile, findings: ProblemCollector) -> None:
+    """Warn if the notification command cannot be found.
+
+    This is not an error, because failover must work even if notifications do not.
+    """
+    program = config.command[0]
+    try:
+        if call_with_timeout(partial(shutil.which, program)) is None:
+            findings.warn(
+                origin.place("command"), f"program {program!r} was not found or is not executable"
+            )
+    except OSError as error:
+        findings.warn(
+            origin.place("command"), f"cannot look up program {program!r}: {error.strerror}"
+        )
+
+
+def _check_url(url: Secret, origin: FromFile, findings: ProblemCollector) -> None:
+    """Validate a webhook or heartbeat URL without quoting it, because it may be secret."""
+    if not is_url(url):
+        findings.error(origin.place(), "expected a URL such as https://host/path")
+        return
+    place = urlsplit(url.reveal())
+    if place.scheme == "http" and not is_loopback(place.hostname or ""):
+        sentence = "the URL uses plain HTTP, so requests are sent unencrypted; use https"
+        findings.warn(origin.place(), sentence)
+
+
+def is_url(url: Secret) -> bool:
+    match = _URL.fullmatch(url.reveal())
+    try:
+        return match is not None and bool(URL.read(f"{match[1]}{match[3]}"))
+    except ValueError:
+        return False
+
+
+def _check_key(config: NotifyConfig, origin: FromFile, findings: ProblemCollector) -> None:
+    try:
+        _ = config.key
+    except (binascii.Error, ValueError):
+        findings.error(
+            origin.place("webhook-secret"),
+            f"expected {KEY_BYTES_MIN} to {KEY_BYTES_MAX} bytes in base64; generate a key with "
+            "`openssl rand -base64 32`",
+        )
+
+
+def _host(url: Secret) -> str:
+    """Return the URL's host, and its port if it has one, without any credentials."""
+    parts = urlsplit(url.reveal())
+    # In https://user:123/x@host, what parses as the port is the start of a password.
+    if "@" in parts.path + parts.query + parts.fragment:
+        return parts.hostname or ""
+    return parts.netloc.rpartition("@")[2].lower()

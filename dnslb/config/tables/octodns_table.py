@@ -1,0 +1,137 @@
+"""Parses the ``[octodns]`` table of the configuration file."""
+
+from __future__ import annotations
+
+import datetime
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Literal
+
+from dnslb.config.syntax.errors import ProblemCollector, describe_found
+from dnslb.config.syntax.toml import FromFile
+from dnslb.config.syntax.value_parsing import (
+    Secret,
+    is_world_readable,
+    read_secret,
+    world_readable_warning,
+)
+from dnslb.config.tables.table_keys import OCTODNS_KEYS, read_keys
+from dnslb.errors import InvalidValue
+
+DEPTH_MAX = 8
+OWN_PREFIX = "dnslb-"
+WriteMode = Literal["rrset", "gap", "zone"]
+# octoDNS's own syntax for environment variables, which its provider classes do not expand.
+_OCTODNS_ENV = re.compile(r"env/([A-Za-z_]\w*)(/.*)?")
+
+
+@dataclass(frozen=True, slots=True)
+class OctodnsTable:
+    """The parsed ``[octodns]`` table."""
+
+    settings: Mapping[str, object] = field(default_factory=dict, repr=False)
+    """The arguments of the provider class.
+
+    They are never displayed, because any of them may be secret.
+    """
+    zones: tuple[str, ...] = ()
+    """The zones to manage. Empty means all zones that the class lists."""
+    accepted: WriteMode = "rrset"
+    """The least safe write mode that the operator accepts."""
+    ownership: bool = True
+
+
+def read_octodns(
+    table: object, origin: FromFile, environ: Mapping[str, str], findings: ProblemCollector
+) -> OctodnsTable:
+    """Parse the ``[octodns]`` table into provider class arguments and dnslb's own settings.
+
+    Keys that start with ``dnslb-`` are dnslb's settings, since no Python argument can have such a
+    name. All others are passed to the class, with ``env:`` and ``file:`` strings resolved as
+    secrets. Invalid values are recorded as errors and omitted.
+    """
+    if not isinstance(table, dict):
+        findings.error(origin.place(), f"expected a table [octodns], {describe_found(table)}")
+        return OctodnsTable()
+    own = {key: value for key, value in table.items() if key.startswith(OWN_PREFIX)}
+    settings = {
+        key: _ArgumentConverter(origin, environ, findings).convert(value, (key,))
+        for key, value in table.items()
+        if key not in own
+    }
+    return OctodnsTable(settings, **read_keys(own, OCTODNS_KEYS, origin, {}, findings))
+
+
+class _ArgumentConverter:
+    """Converts TOML values to arguments of the provider class, resolving references to secrets."""
+
+    def __init__(
+        self, origin: FromFile, environ: Mapping[str, str], findings: ProblemCollector
+    ) -> None:
+        self._origin = origin
+        self._environ = environ
+        self._findings = findings
+
+    def convert(self, value: object, path: tuple[str | int, ...]) -> object:
+        if len(path) > DEPTH_MAX:
+            sentence = f"is nested more than {DEPTH_MAX} levels deep"
+            self._findings.error(self._origin.place(*path[:1]), sentence)
+            return None
+        match value:
+            case dict():
+                return {key: self.convert(inner, (*path, key)) for key, inner in value.items()}
+            case list():
+                return [self.convert(inner, (*path, i)) for i, inner in enumerate(value)]
+            case str() if value.startswith(("env:", "file:")):
+                return self._secret(value, self._origin.place(*path))
+            case str() if named := _OCTODNS_ENV.fullmatch(value):
+                self._findings.warn(
+                    self._origin.place(*path),
+                    "is passed to the octoDNS provider literally; to read the environment "
+                    f'variable, write "env:{named[1]}"',
+                )
+            case datetime.date() | datetime.time():
+                sentence = "expected a string, found a date or time"
+                self._findings.error(self._origin.place(*path), sentence)
+                return None
+        return value
+
+    def _secret(self, text: str, place: str) -> Secret | None:
+        try:
+            secret = read_secret(text, self._environ)
+        except InvalidValue as error:
+            self._findings.error(place, str(error))
+            return None
+        if text.startswith("file:") and is_world_readable(path := Path(text.removeprefix("file:"))):
+            self._findings.warn(place, world_readable_warning(path))
+        return secret
+
+
+def secrets_within(value: object) -> Iterator[Secret]:
+    """Yield every `Secret` in a nested structure of dicts, lists and tuples."""
+    match value:
+        case Secret():
+            yield value
+        case dict():
+            for inner in value.values():
+                yield from secrets_within(inner)
+        case list() | tuple():
+            for inner in value:
+                yield from secrets_within(inner)
+
+
+def reveal_secrets(value: object) -> Any:
+    """Return ``value`` with its secrets in plain text.
+
+    Pass the result only to the provider class.
+    """
+    match value:
+        case Secret():
+            return value.reveal()
+        case dict():
+            return {key: reveal_secrets(inner) for key, inner in value.items()}
+        case list():
+            return [reveal_secrets(inner) for inner in value]
+    return value

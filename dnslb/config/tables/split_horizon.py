@@ -1,0 +1,87 @@
+"""Supports split-horizon DNS, where one name has different addresses at different providers.
+
+An endpoint lists them in a table: ``address = { inside = "10.0.0.1", outside = "192.0.2.1"
+}``. ``target``, ``fallback`` and ``endpoints-from`` accept such tables too. Each provider gets its
+own load balancer (see `dnslb.model.names`), and this module derives its table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from dnslb.config.syntax.errors import typo_hint
+from dnslb.config.tables.table_keys import FROM
+
+NOT_PUBLISHED = object()
+"""Placeholder for an endpoint that a provider does not publish."""
+
+
+def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
+    """Return a load balancer's table with all per-provider values resolved for ``provider``."""
+    own = dict(table)
+    if isinstance(endpoints := table.get("endpoints"), list):
+        own["endpoints"] = [_endpoint_for(one, provider) for one in endpoints]
+    if isinstance(fallback := table.get("fallback"), dict):
+        own["fallback"] = fallback.get(provider, [])
+    if isinstance(places := table.get(FROM), dict):
+        del own[FROM]
+        if provider in places:
+            own[FROM] = places[provider]
+        elif own.get("endpoints", []) == []:
+            own["endpoints"] = [NOT_PUBLISHED]
+    return own
+
+
+def _published_key(item: Mapping[str, Any]) -> str:
+    """Return the key of an endpoint's table that says what is published."""
+    return "target" if "target" in item else "address"
+
+
+def _endpoint_for(item: Any, provider: str) -> Any:
+    addresses = item.get(_published_key(item)) if isinstance(item, dict) else None
+    if not isinstance(addresses, dict):
+        return item
+    return (
+        {**item, _published_key(item): addresses[provider]}
+        if provider in addresses
+        else NOT_PUBLISHED
+    )
+
+
+def is_published(table: Mapping[str, Any]) -> bool:
+    """Return whether a load balancer has any endpoint to publish at one provider.
+
+    ``table`` is the load balancer's table for that provider, from `table_for`.
+    """
+    endpoints = table.get("endpoints")
+    is_empty = isinstance(endpoints, list) and all(one is NOT_PUBLISHED for one in endpoints)
+    return FROM in table or not (endpoints and is_empty)
+
+
+def find_errors(
+    table: Mapping[str, Any], providers: Sequence[str]
+) -> Iterator[tuple[str | int, str]]:
+    """Yield the key or endpoint index and the message of each error in per-provider tables."""
+    endpoints = table.get("endpoints")
+    given: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
+    for i, item in enumerate(endpoints if isinstance(endpoints, list) else ()):
+        given.append((i, item.get(_published_key(item)) if isinstance(item, dict) else None))
+    for place, addresses in given:
+        if not isinstance(addresses, dict):
+            continue
+        what = "per-provider discovery sources" if place == FROM else "per-provider addresses"
+        if not any(providers):
+            yield (
+                place,
+                (
+                    f"{what} require a [provider.NAME] table that manages this name; add one, "
+                    "such as [provider.inside], and list this name's zone in its zones key"
+                ),
+            )
+        elif not addresses:
+            yield place, f"expected {what} ({', '.join(providers)}), found none"
+        for one in addresses:
+            if any(providers) and one not in providers:
+                hint = typo_hint(one, providers) or f"; expected {' or '.join(providers)}"
+                yield place, f"{one[:80]!r} is not a provider of this load balancer{hint}"

@@ -1,0 +1,566 @@
+"""Declares the keys of the tables in a configuration file.
+
+Each class groups related keys. Some groups set the fields of a class in `dnslb.model`, which the
+group's docstring names; their keys have the same field names and defaults as that class.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from dnslb.config.syntax.errors import ProblemCollector, steering_hint, typo_hint
+from dnslb.config.syntax.flag_types import (
+    HOST,
+    HOST_HEADER,
+    ON_OFF,
+    PATH,
+    SECRET,
+    SHARE,
+    SWITCH,
+    TEXT,
+    Flag,
+    ValueKind,
+    ValueReader,
+    choice,
+    count_or_percentage,
+    duration,
+    flags_of,
+    integer,
+    list_of,
+    whole_seconds,
+)
+from dnslb.config.syntax.toml import FromFile
+from dnslb.config.tables.http_options import HEADERS
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import (
+    ADDRESSES_MAX,
+    ALL_DOWN_POLICIES,
+    FAILBACKS,
+    RECORD_KINDS,
+)
+from dnslb.model.balancers.site_names import to_site
+from dnslb.model.checks.http_options import METHODS
+from dnslb.model.checks.monitor import TEXT_LENGTH_MAX
+from dnslb.model.checks.service_protocols import ROLES
+from dnslb.model.names import to_name
+
+
+def _zone(text: str) -> str:
+    try:
+        return to_name(text)
+    except InvalidValue:
+        raise ValueError from None
+
+
+def _command(text: str) -> tuple[str, ...]:
+    arguments = tuple(shlex.split(text))
+    if not arguments or not text.isprintable():
+        raise ValueError
+    return arguments
+
+
+def _request_path(text: str) -> str:
+    # Excludes "#", since a request has no fragment.
+    if not re.fullmatch(r"/[\x21\x22\x24-\x7e]{0,1023}", text):
+        raise ValueError
+    return text
+
+
+REQUEST_PATH: ValueKind[str] = ValueKind("PATH", "a URL path such as /health", _request_path)
+
+
+def _raw_text(text: str) -> str:
+    if len(text) > TEXT_LENGTH_MAX:
+        raise ValueError
+    return text
+
+
+RAW_TEXT: ValueKind[str] = ValueKind(
+    "TEXT", f"a text of 1 to {TEXT_LENGTH_MAX} characters", _raw_text, keeps_whitespace=True
+)
+
+
+def _proxy_version(text: str) -> str:
+    if (version := {"true": "v2", "false": "", "v1": "v1", "v2": "v2"}.get(text.lower())) is None:
+        raise ValueError
+    return version
+
+
+PROXY_VERSION: ValueKind[str] = ValueKind(
+    "VERSION", 'true, false, "v1" or "v2"', _proxy_version, (bool, str)
+)
+ZONES: ValueKind[tuple[str, ...]] = list_of(ValueKind("ZONE,...", "a zone name", _zone))
+SITE: ValueKind[str] = ValueKind("SITE", "a site name such as fra or eu-west-1a", to_site)
+
+# ------------------------------------------------------------------------------- load balancers
+
+
+class CheckKeys:
+    """Keys that apply to all health checks; they set fields of `Monitor`."""
+
+    interval_s = Flag[Any](
+        "interval",
+        duration(0.1, 3600),
+        None,
+        "interval between health checks",
+    )
+    timeout_s = Flag[Any](
+        "timeout",
+        duration(0.01, 60),
+        None,
+        "timeout of one health check; without it, `smtp` waits 10 s for the greeting",
+    )
+    rise = Flag[Any](
+        "rise",
+        integer(1, 100),
+        None,
+        'consecutive successful checks before an agent votes "up" again (the healthy '
+        "threshold); with the default value, the second check runs 50 ms after the first",
+    )
+    fall = Flag[Any](
+        "fall",
+        integer(1, 100),
+        None,
+        'consecutive failed checks before an agent votes "down" (the unhealthy threshold); a '
+        "failed check is retried after 50 ms",
+    )
+    hold = Flag[Any](
+        "hold",
+        SWITCH,
+        None,
+        "keep an idle connection open between checks, to detect immediately when the server "
+        "process exits",
+        "`true`; `false` for `tcp`",
+    )
+
+
+class AutoCheckKeys:
+    """Keys that apply only to auto-detected checks."""
+
+    path = Flag[Any](
+        "path",
+        REQUEST_PATH,
+        None,
+        "the path that an auto-detected check requests, to [reach the "
+        "application](../guides/health-checks.md#checking-the-application). To bypass caches, "
+        "end it with the query parameter `dnslb-unique`, which gets a random value in each "
+        "request",
+        '`"/"`',
+    )
+    options_path = Flag[Any](
+        "options-path",
+        REQUEST_PATH,
+        None,
+        "a path to which an auto-detected check also sends an OPTIONS request, to bypass "
+        "caches; status 501 and any status below 500 count as healthy",
+        "none",
+    )
+
+
+class HttpCheckKeys:
+    """Keys that apply only to HTTP and HTTPS checks; they set fields of `Monitor`."""
+
+    host_header = Flag[Any](
+        "host-header",
+        HOST_HEADER,
+        None,
+        "the HTTP Host header of the check, also sent as the TLS server name (SNI)",
+    )
+    expect = Flag[Any](
+        "expect",
+        list_of(integer(100, 599)),
+        None,
+        "the HTTP status codes that count as healthy, as a range `[lowest, highest]`; append "
+        "further pairs to accept several ranges",
+    )
+
+
+class RequestKeys:
+    """Keys for the request and expected response of an HTTP check; they set fields of
+    `HttpOptions`.
+
+    The credentials are converted to an Authorization header.
+    """
+
+    method = Flag[Any](
+        "method",
+        choice(*METHODS),
+        None,
+        "the HTTP method of the check",
+    )
+    headers = Flag[Any](
+        "headers",
+        HEADERS,
+        None,
+        "extra HTTP request headers; write secret values as `env:NAME` or `file:PATH`",
+        "none",
+    )
+    user = Flag[Any](
+        "user",
+        TEXT,
+        None,
+        "user name for HTTP Basic authentication or for Redis; may be `env:NAME` or `file:PATH`",
+        "none",
+    )
+    password = Flag[Any](
+        "password",
+        SECRET,
+        None,
+        "password for HTTP Basic authentication or for Redis",
+        "none",
+    )
+    token = Flag[Any](
+        "token",
+        SECRET,
+        None,
+        "bearer token, sent as `Authorization: Bearer TOKEN`; an alternative to `user` and "
+        "`password`",
+        "none",
+    )
+    body = Flag[Any](
+        "body",
+        TEXT,
+        None,
+        "a string that the first 64 KiB of the response body must contain, or `regex:` "
+        "followed by a regular expression",
+        "none",
+    )
+    ca = Flag[Any](
+        "ca",
+        PATH,
+        None,
+        "CA certificate file (PEM) for verifying the endpoints' TLS certificates",
+        "the system trust store",
+    )
+    server_name = Flag[Any](
+        "server-name",
+        HOST,
+        None,
+        "the host name that the TLS certificate must be valid for, if it differs from "
+        "`host-header`",
+        "`host-header`, otherwise the address",
+    )
+
+
+class ClientCertificateKeys:
+    """Keys for the certificate that https and tls checks present."""
+
+    client_crt = Flag[Any](
+        "client-crt",
+        PATH,
+        None,
+        "client certificate file (PEM) for endpoints that require [mutual TLS]"
+        "(../guides/health-checks.md#proxy-protocol-and-client-certificates); never sent to agents",
+        "none",
+    )
+    client_key = Flag[Any](
+        "client-key", PATH, None, "private key file for `client-crt`", "the file of `client-crt`"
+    )
+
+
+class ProxyKeys:
+    """Keys that apply to all checks over TCP; they set fields of `Monitor`."""
+
+    proxy_protocol = Flag[Any](
+        "proxy-protocol",
+        PROXY_VERSION,
+        None,
+        'begin each connection of a check with a PROXY protocol header; `true` means `"v2"`',
+        "`false`",
+    )
+
+
+class TcpKeys:
+    """Keys that apply only to ``tcp://`` and ``tls://`` checks; they set fields of `Monitor`."""
+
+    send = Flag[Any](
+        "send",
+        RAW_TEXT,
+        None,
+        "text that a `tcp` or `tls` check sends after connecting; the server must then respond",
+        "none",
+    )
+    expect_text = Flag[Any](
+        "expect-text",
+        RAW_TEXT,
+        None,
+        "text that a `tcp` or `tls` check must receive within the first 64 KiB",
+        "none",
+    )
+
+
+class RedisKeys:
+    """Keys that apply only to ``redis://`` checks; they set fields of `Monitor`."""
+
+    role = Flag[Any](
+        "role",
+        choice(*ROLES),
+        None,
+        "the replication role that each endpoint must have to be healthy; it needs a `redis` check",
+        "any",
+    )
+
+
+class CommandKeys:
+    """Keys that apply only to exec checks; they set fields of `Monitor`."""
+
+    dead_codes = Flag[Any](
+        "dead-codes",
+        list_of(integer(1, 255)),
+        None,
+        "exit codes of an `exec` check that mean unhealthy, in addition to 2 (Nagios CRITICAL)",
+        "none",
+    )
+
+
+class PolicyKeys:
+    """Keys that control which addresses are published and when; they set fields of `Policy`."""
+
+    record = Flag[Any](
+        "record",
+        choice(*RECORD_KINDS),
+        None,
+        "what to publish: the `address` of each healthy endpoint (A and AAAA records), or a "
+        "`CNAME` to the host name of one healthy endpoint",
+    )
+    ttl = Flag[Any](
+        "ttl",
+        whole_seconds(1, 86400),
+        None,
+        "TTL of the DNS records; resolvers may return a withdrawn address for this long after "
+        "a failover",
+        "the top-level `ttl`; without that, an existing record keeps its TTL and a new one gets 60",
+    )
+    proxied = Flag[Any](
+        "proxied",
+        SWITCH,
+        None,
+        "whether a name that has no records is created behind [Cloudflare's proxy]"
+        "(../providers/cloudflare.md#proxied-names); existing records keep their setting",
+        "the top-level `proxied`; if the zone uses the proxy, one of the two must be set "
+        "before dnslb creates a name",
+    )
+    up_after_s = Flag[Any](
+        "up-after",
+        duration(0, 3600),
+        None,
+        'how long a majority of agents must vote "up" before an address is published; the '
+        "delay doubles each time the endpoint flaps",
+        "`3`, but a previously stable endpoint that recovers is published at once",
+    )
+    down_after_s = Flag[Any](
+        "down-after",
+        duration(0, 3600),
+        None,
+        'how long a majority of agents must vote "down" before an address is withdrawn',
+    )
+    when_all_down = Flag[Any](
+        "when-all-down",
+        choice(*ALL_DOWN_POLICIES),
+        None,
+        "what to publish if all endpoints are down: `keep` (current and recently withdrawn "
+        "addresses), `all` (fail open), `fallback`, or `none`",
+    )
+    failback = Flag[Any](
+        "failback",
+        choice(*FAILBACKS),
+        None,
+        "whether a recovered address is published again automatically (`auto`) or only after "
+        "your approval (`manual`)",
+    )
+    fallback = Flag[Any](
+        "fallback",
+        list_of(HOST),
+        None,
+        "the addresses or host names to publish when all endpoints are unhealthy and "
+        '`when-all-down = "fallback"`',
+    )
+    min_published = Flag[Any](
+        "min-published",
+        count_or_percentage(0, 1000),
+        None,
+        "minimum number of addresses to keep in DNS, even if some are unhealthy; a number "
+        "counts IPv4 and IPv6 together, a percentage applies to each family",
+    )
+    enough = Flag[Any](
+        "enough",
+        integer(0, ADDRESSES_MAX),
+        None,
+        "how many addresses must be healthy for the load balancer to be reported as healthy "
+        "rather than degraded; 0 means all. Use 1 for a database where only the primary "
+        "passes the check",
+    )
+    max_withdraw = Flag[Any](
+        "max-withdraw",
+        SHARE,
+        None,
+        "withdrawal limit for this name: the percentage of its addresses that may be "
+        "withdrawn per guard window without approval",
+    )
+
+
+class EndpointKeys:
+    """Keys that give defaults for all endpoints; they set fields of `Endpoint`."""
+
+    site = Flag[Any](
+        "site",
+        SITE,
+        None,
+        "the default site (data center or availability zone) of endpoints that do not set "
+        "their own",
+        "none",
+    )
+
+
+# ------------------------------------------------------------------------------- other tables
+
+
+class GuardKeys:
+    """Keys of the [guard] table (the withdrawal limit); they set fields of `GuardSettings`."""
+
+    max_withdraw_total = Flag[Any](
+        "max-withdraw-total",
+        SHARE,
+        None,
+        "global withdrawal limit: the percentage of all addresses that may be withdrawn per "
+        "window without approval",
+    )
+    window_s = Flag[Any](
+        "window", duration(1, 86400), None, "the time window of the withdrawal limits"
+    )
+
+
+class NotifyKeys:
+    """Keys of the [notify] table, which configures alert notifications."""
+
+    command = Flag[Any](
+        "command",
+        ValueKind("TEXT", "a command and its arguments", _command),
+        None,
+        "the command to run when an alert fires or resolves",
+    )
+    webhook = Flag[Any]("webhook", SECRET, None, "the URL to which alert notifications are posted")
+    webhook_secret = Flag[Any](
+        "webhook-secret", SECRET, None, "the key that signs webhook requests (Standard Webhooks)"
+    )
+    webhook_headers = Flag[Any](
+        "webhook-headers", HEADERS, None, "extra HTTP headers for webhook requests"
+    )
+    user = Flag[Any]("user", TEXT, None, "user name for HTTP Basic authentication at the webhook")
+    password = Flag[Any](
+        "password", SECRET, None, "password for HTTP Basic authentication at the webhook"
+    )
+    token = Flag[Any](
+        "token",
+        SECRET,
+        None,
+        "bearer token for the webhook; an alternative to `user` and `password`",
+    )
+    heartbeat = Flag[Any](
+        "heartbeat",
+        SECRET,
+        None,
+        "a URL that is requested periodically while dnslb is working (a dead man's switch)",
+    )
+
+
+class OctodnsKeys:
+    """dnslb's own keys in the [octodns] table, whose other keys go to the provider class."""
+
+    zones = Flag[Any](
+        "dnslb-zones", ZONES, None, "the zones to manage, if the octoDNS provider cannot list them"
+    )
+    accepted = Flag[Any](
+        "dnslb-accept-writes",
+        choice("rrset", "gap", "zone"),
+        None,
+        "the riskiest write method that the octoDNS provider may use: `rrset` changes only "
+        "the affected records, `gap` deletes the old records before it adds the new ones, and "
+        "`zone` rewrites the whole zone",
+    )
+    ownership = Flag[Any](
+        "dnslb-ownership", ON_OFF, None, "keep the ownership marker (a TXT record) in each zone"
+    )
+
+
+def flags_by_key(*tables: type) -> dict[str, Flag[Any]]:
+    return {flag.key: flag for table in tables for flag in flags_of(table)}
+
+
+LB_KEYS = flags_by_key(
+    CheckKeys,
+    AutoCheckKeys,
+    HttpCheckKeys,
+    RequestKeys,
+    ClientCertificateKeys,
+    ProxyKeys,
+    TcpKeys,
+    RedisKeys,
+    CommandKeys,
+    PolicyKeys,
+    EndpointKeys,
+)
+FROM = "endpoints-from"
+KEYS = ("endpoints", FROM, *LB_KEYS)
+"""All valid keys of a load balancer table."""
+DEFAULT_KEYS = {flag.key: flag for flag in (PolicyKeys.ttl, PolicyKeys.proxied)}
+"""Load balancer keys whose default can be set at the top level of the file.
+
+They have no flag or environment variable, because an unrelated variable such as ``TTL`` must not
+take effect.
+"""
+ENDPOINT_KEYS = ("monitor", "address", "target", "priority", "site")
+GUARD_KEYS = flags_by_key(GuardKeys)
+NOTIFY_KEYS = flags_by_key(NotifyKeys)
+OCTODNS_KEYS = flags_by_key(OctodnsKeys)
+_TABLES: dict[str, Iterable[str]] = {
+    'a table [lb."NAME"]': KEYS,
+    "[guard]": GUARD_KEYS,
+    "[notify]": NOTIFY_KEYS,
+    "an endpoint, such as { monitor = URL, ... }": ENDPOINT_KEYS,
+}
+
+
+_NOTIFY_HINT = "; for Slack and other receivers, see docs/operations/alerting.md"
+_AS_DEFAULT = " or, as the default for all names, above the first table"
+
+
+def unknown_key_hint(key: str, known: Iterable[str]) -> str:
+    """Return a hint to append to the error for an unknown key, or "".
+
+    The hint names the table that the key belongs in, the guide for it, or a similar ``known`` key.
+    """
+    if hint := steering_hint(key):
+        return hint
+    for table, keys in _TABLES.items():
+        if key in keys:
+            return f"; this key belongs in {table}{_AS_DEFAULT if key in DEFAULT_KEYS else ''}"
+    return typo_hint(key, known) or (_NOTIFY_HINT if known is NOTIFY_KEYS else "")
+
+
+def read_keys(
+    table: Mapping[str, object],
+    keys: Mapping[str, Flag[Any]],
+    origin: FromFile,
+    environ: Mapping[str, str],
+    findings: ProblemCollector,
+    *,
+    unknown: str = "unknown key",
+) -> dict[str, Any]:
+    """Parse a table into values by field name.
+
+    Invalid entries are recorded as errors and omitted.
+    """
+    read = {}
+    for key, raw in table.items():
+        if (flag := keys.get(key)) is None:
+            findings.error(origin.place(key), f"{unknown}{unknown_key_hint(key, keys)}")
+            continue
+        reader = ValueReader(flag.kind, origin.below(key), findings, environ)
+        value = reader.read((raw,))
+        if not reader.failed:
+            read[flag.field_name] = value
+    return read

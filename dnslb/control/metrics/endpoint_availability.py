@@ -1,0 +1,138 @@
+"""Tracks each endpoint's availability since process start, for /metrics.
+
+Statuses are queued and processed by a separate task, so this never delays a failover.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import accumulate
+from typing import NamedTuple
+
+import trio
+
+from dnslb.model.views.status import ChangeView, LoadBalancerView, changed_views
+from dnslb.model.votes.availability import AvailabilityStats
+from dnslb.model.votes.health import VerdictState
+
+ENDPOINTS_MAX = 1000
+"""The number of endpoints above which per-endpoint metrics are off, unless explicitly enabled."""
+WAITING_MAX = 1000
+"""The maximum number of queued statuses.
+
+Beyond it the oldest are dropped, so short outages may be missed.
+"""
+
+Views = Mapping[str, LoadBalancerView]
+
+
+class _StatusUpdate(NamedTuple):
+    """A queued status update.
+
+    ``applied`` has the DNS changes that the provider has just accepted.
+    """
+
+    views: Views
+    applied: Sequence[ChangeView]
+    mono: float
+
+
+@dataclass(slots=True)
+class EndpointTotals:
+    """The availability and withdrawal totals of one endpoint."""
+
+    seen: AvailabilityStats
+    withdrawals: int = 0
+    """How many times the endpoint's address was withdrawn from DNS while the endpoint was down."""
+    withdrawal_s: float = 0.0
+    """The seconds from the endpoint's failure until its address was withdrawn, summed over all
+    withdrawals.
+    """
+
+    def record_state(self, state: VerdictState | None, mono: float) -> None:
+        self.seen.record_transition(state, max(mono, self.seen.since))
+
+
+class EndpointTally:
+    """Accumulates per-endpoint availability metrics from successive statuses.
+
+    ``wanted`` turns them on or off; None turns them on for up to `ENDPOINTS_MAX` endpoints.
+    """
+
+    def __init__(self, wanted: bool | None = None) -> None:
+        self._wanted = wanted
+        self._waiting: deque[_StatusUpdate] = deque(maxlen=WAITING_MAX)
+        self._not_empty = trio.Event()
+        self._newest: Views = {}
+        self._views: Views = {}
+        self._totals_by_balancer: dict[str, dict[tuple[str, str], EndpointTotals]] = {}
+
+    def is_enabled_for(self, views: Views) -> bool:
+        """Return whether per-endpoint metrics are enabled for these load balancers."""
+        if self._wanted is not None:
+            return self._wanted
+        # This runs for every status, so stop summing as soon as the limit is exceeded.
+        totals = accumulate(view.total for view in views.values())
+        return all(total <= ENDPOINTS_MAX for total in totals)
+
+    def put(self, views: Views, applied: Sequence[ChangeView], mono: float) -> None:
+        """Queue a status update without blocking."""
+        before, self._newest = self._newest, views
+        if self._wanted is not False and (views is not before or applied):
+            self._waiting.append(_StatusUpdate(views, applied, mono))
+            self._not_empty.set()
+
+    async def run(self) -> None:
+        """Process queued status updates until cancelled."""
+        while True:
+            while self._waiting:
+                await self._add(self._waiting.popleft())
+            self._not_empty = trio.Event()
+            await self._not_empty.wait()
+
+    async def _add(self, news: _StatusUpdate) -> None:
+        before, self._views = self._views, news.views if self.is_enabled_for(news.views) else {}
+        if self._views is not before:
+            for name in before.keys() - self._views.keys():
+                del self._totals_by_balancer[name]
+            for view in changed_views(self._views, before):
+                self._update_states(view, news.mono)
+                await trio.lowlevel.checkpoint()
+        for change in news.applied:
+            self._record_withdrawals(change, news.mono)
+        await trio.lowlevel.checkpoint()
+
+    def _update_states(self, view: LoadBalancerView, mono: float) -> None:
+        known = self._totals_by_balancer.get(view.name, {})
+        if view.frozen is not None:  # a frozen load balancer lists no endpoints
+            for totals in known.values():
+                totals.record_state("unknown", mono)
+            self._totals_by_balancer[view.name] = known
+            return
+        found = self._totals_by_balancer[view.name] = {}
+        for one in view.endpoints:
+            key = one.endpoint.label, one.endpoint.address
+            totals = known.get(key) or EndpointTotals(AvailabilityStats(view.name))
+            if totals.seen.state != one.verdict.state:
+                totals.record_state(one.verdict.state, mono)
+            found[key] = totals
+
+    def _record_withdrawals(self, change: ChangeView, mono: float) -> None:
+        gone = {*change.before} - {*change.after} if change.cause == "health" else ()
+        for (_, address), totals in (
+            self._totals_by_balancer.get(change.key.name, {}).items() if gone else ()
+        ):
+            if address in gone and totals.seen.out_since is not None:
+                totals.withdrawals += 1
+                totals.withdrawal_s += max(0.0, mono - totals.seen.out_since)
+
+    def totals(self, mono: float) -> Iterator[tuple[tuple[str, str, str], EndpointTotals]]:
+        """Yield each endpoint's totals up to ``mono``, keyed by load balancer, endpoint and
+        address.
+        """
+        for lb, endpoints in self._totals_by_balancer.items():
+            for (endpoint, address), totals in endpoints.items():
+                totals.record_state(totals.seen.state, mono)
+                yield (lb, endpoint, address), totals

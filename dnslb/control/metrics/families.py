@@ -1,0 +1,743 @@
+"""Defines every Prometheus metric: its name, type, help text, labels and value.
+
+The first group keeps the names, types and labels of the Go program, so that existing dashboards and
+alerts keep working; in those names, "etcdcontroller" stands for any source of health reports.
+dnslb's own metrics start with ``dnslb_``. Few metrics have per-endpoint labels, and those are off
+by default in large installations.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence, ValuesView
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from dnslb.control.metrics import process
+from dnslb.control.metrics.alerts import root_cause_counts
+from dnslb.control.metrics.endpoint_availability import EndpointTally, EndpointTotals
+from dnslb.control.metrics.exposition import Family, Histogram, Kind
+from dnslb.model.current_time import Now
+from dnslb.model.election.cluster import ClusterView
+from dnslb.model.views.status import (
+    FAILOVER_BLOCKED,
+    OUTAGE,
+    SEVERITIES,
+    AgentView,
+    ChangeState,
+    LoadBalancerState,
+    LoadBalancerView,
+    Status,
+    StatusAlert,
+    ZoneView,
+)
+from dnslb.model.votes.health import VOTE_WORDS
+from dnslb.net.system.log_queue import dropped_log_lines
+
+SYNC_MS_BOUNDS = tuple(20.0 * 2**k for k in range(10))
+"""The bucket bounds of the Go program's histograms, in milliseconds."""
+SECONDS_BOUNDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
+
+
+def _sync_ms(name: str, text: str) -> Histogram:
+    return Histogram(name, text, SYNC_MS_BOUNDS)
+
+
+class CheckCounters(NamedTuple):
+    """The counters of the built-in health checks."""
+
+    started: int = 0
+    missed: int = 0
+    """The number of checks that were skipped because the prober was overloaded."""
+    held: int = 0
+    """The number of connections currently kept open between checks."""
+
+
+@dataclass
+class Counters:
+    """The metrics that the daemon collects itself, in addition to those in the controller's status.
+
+    Totals only increase. Label values are few, and are never taken from client input.
+    """
+
+    etcd_errors: int = 0
+    """The number of failed etcd reads and writes."""
+    kubernetes_errors: int = 0
+    """The number of failed Kubernetes API reads and writes."""
+    faults: int = 0
+    """The number of unexpected exceptions."""
+    stalled_s_max: float = 0.0
+    """The duration of the longest event loop stall."""
+    reloads: int = 0
+    reloads_refused: int = 0
+    checks: Callable[[], CheckCounters] = CheckCounters
+    """Returns the current counters of the built-in health checks."""
+    refused: Counter[tuple[str, str]] = field(default_factory=Counter)
+    """The number of rejected clients, by listener and reason."""
+    endpoints: EndpointTally = field(default_factory=EndpointTally)
+    """The availability of each endpoint."""
+    dns_sync_ms: Histogram = field(
+        default_factory=lambda: _sync_ms(
+            "dnscontroller_dns_sync_time", "Duration of writes to the DNS provider, in ms."
+        )
+    )
+    etcd_sync_ms: Histogram = field(
+        default_factory=lambda: _sync_ms(
+            "etcdcontroller_etcd_sync_time", "Time taken to read agent reports from etcd, in ms."
+        )
+    )
+    etcd_monitor_sync_ms: Histogram = field(
+        default_factory=lambda: _sync_ms(
+            "etcdcontroller_etcd_monitor_sync_time",
+            "Duration of writes of the health check list to etcd, in ms.",
+        )
+    )
+    decided_to_applied_s: Histogram = field(
+        default_factory=lambda: Histogram(
+            "dnslb_decision_to_applied_seconds",
+            "Time from dnslb deciding on a DNS change until the provider accepts it.",
+            SECONDS_BOUNDS,
+        )
+    )
+    applied_to_published_s: Histogram = field(
+        default_factory=lambda: Histogram(
+            "dnslb_applied_to_published_seconds",
+            "Time from the provider accepting a change until all name servers serve it.",
+            SECONDS_BOUNDS,
+        )
+    )
+
+    def count_etcd_error(self) -> None:
+        """Count a failed etcd read or write."""
+        self.etcd_errors += 1
+
+    def count_stall(self, stalled_s: float) -> None:
+        """Record the duration of an event loop stall.
+
+        The controller counts the number of stalls.
+        """
+        self.stalled_s_max = max(self.stalled_s_max, stalled_s)
+
+
+LB_STATES: tuple[LoadBalancerState, ...] = ("healthy", "degraded", "down", "unknown")
+CHANGE_STATES: tuple[ChangeState, ...] = ("pending", "held", "applying")
+DNS_ERRORS = ("read_failures", "write_failures")
+OTHER_ERRORS = ("commit_failures", "frozen")
+"""The names of the error counters in `Status.counters`.
+
+A counter can be split by label; each part then has the key ``name:LABEL``.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class BuildInfo:
+    """Facts about the process that do not change while it runs."""
+
+    version: str
+    election: str
+    provider: str
+    instance_id: str
+    started: Now
+
+
+@dataclass(frozen=True)
+class _ProcessScrape:
+    """The inputs for the metrics that both a daemon and a standalone agent export."""
+
+    counters: Counters
+    started_wall: float
+
+
+@dataclass(frozen=True)
+class _Scrape(_ProcessScrape):
+    """The inputs for one scrape of a daemon's metrics."""
+
+    status: Status
+    cluster: ClusterView
+    build: BuildInfo
+    now: Now
+
+    @property
+    def lbs(self) -> ValuesView[LoadBalancerView]:
+        return self.status.loadbalancers.values()
+
+    @property
+    def agents(self) -> Sequence[AgentView]:
+        return self.status.agents
+
+    @property
+    def zones(self) -> ValuesView[ZoneView]:
+        return self.status.zones.values()
+
+    @cached_property
+    def endpoints(self) -> Mapping[tuple[str, str, str], EndpointTotals] | None:
+        """The totals of each endpoint, or None if per-endpoint metrics are off."""
+        tally = self.counters.endpoints
+        return (
+            dict(tally.totals(self.now.mono))
+            if tally.is_enabled_for(self.status.loadbalancers)
+            else None
+        )
+
+    def total(self, *names: str) -> float:
+        return total(self.status.counters, *names)
+
+
+_Value = float | Mapping[Any, float] | None
+S_contra = TypeVar("S_contra", bound=_ProcessScrape, contravariant=True)
+
+
+@dataclass(frozen=True)
+class _Metric(Generic[S_contra]):
+    """The definition of a counter or gauge."""
+
+    name: str
+    kind: Kind
+    labels: tuple[str, ...]
+    help: str
+    read: Callable[[S_contra], _Value]
+    """Returns the value, a mapping from label values to values, or None to omit the metric."""
+
+    def family(self, scrape: S_contra) -> Family | None:
+        value = self.read(scrape)
+        if value is None:
+            return None
+        if not isinstance(value, Mapping):
+            return Family(self.name, self.kind, self.help, (), {(): float(value)})
+        samples = {(key,) if isinstance(key, str) else key: v for key, v in value.items()}
+        return Family(self.name, self.kind, self.help, self.labels, samples)
+
+
+def _gauge(
+    name: str, text: str, read: Callable[[S_contra], _Value], by: tuple[str, ...] = ()
+) -> _Metric[S_contra]:
+    return _Metric(name, "gauge", by, text, read)
+
+
+def _counter(
+    name: str, text: str, read: Callable[[S_contra], _Value], by: tuple[str, ...] = ()
+) -> _Metric[S_contra]:
+    return _Metric(name, "counter", by, text, read)
+
+
+def families(
+    status: Status, cluster: ClusterView, counters: Counters, build: BuildInfo, now: Now
+) -> Iterator[Family | Histogram]:
+    """Yield the current values of all daemon metrics, in the order in which they are defined."""
+    scrape = _Scrape(counters, build.started.wall, status, cluster, build, now)
+    for metric in _METRICS:
+        found = metric.family(scrape) if isinstance(metric, _Metric) else metric(scrape)
+        if found is not None:
+            yield found
+
+
+def agent_families(counters: Counters, started_wall: float) -> Iterator[Family]:
+    """Yield the current values of a standalone agent's metrics."""
+    scrape = _ProcessScrape(counters, started_wall)
+    for metric in (*_PROCESS, *_CHECKS):
+        if (found := metric.family(scrape)) is not None:
+            yield found
+
+
+def by_label(counters: Mapping[str, float], name: str) -> dict[str, float]:
+    """Return the controller's counters named ``name:LABEL``, keyed by label."""
+    prefix = f"{name}:"
+    return {k.removeprefix(prefix): v for k, v in counters.items() if k.startswith(prefix)}
+
+
+def total(counters: Mapping[str, float], *names: str) -> float:
+    """Return the sum of the named controller counters across all labels."""
+    return sum(value for key, value in counters.items() if key.partition(":")[0] in names)
+
+
+def _all_errors(s: _Scrape) -> float:
+    ours = s.counters.etcd_errors + s.counters.kubernetes_errors + s.counters.faults
+    return s.total(*DNS_ERRORS, *OTHER_ERRORS) + ours
+
+
+def _votes(s: _Scrape) -> dict[tuple[str, ...], float]:
+    return {
+        (agent.name, word): agent.report.votes.count(byte)
+        for agent in s.agents
+        if agent.fresh and agent.report is not None
+        for byte, word in enumerate(VOTE_WORDS)
+    }
+
+
+def _endpoints_up(s: _Scrape) -> dict[tuple[str, ...], float] | None:
+    if s.endpoints is None:
+        return None
+    return {
+        (lb.name, one.endpoint.label, one.endpoint.address): one.verdict.state == "up"
+        for lb in s.lbs
+        for one in lb.endpoints
+        if one.verdict.state != "unknown"
+    }
+
+
+def _of_endpoints(
+    read: Callable[[EndpointTotals], float],
+) -> Callable[[_Scrape], Mapping[tuple[str, ...], float] | None]:
+    def by_endpoint(s: _Scrape) -> dict[tuple[str, ...], float] | None:
+        return None if s.endpoints is None else {k: read(one) for k, one in s.endpoints.items()}
+
+    return by_endpoint
+
+
+def _verdicts(s: _Scrape) -> dict[str, float] | None:
+    verdicts = s.status.verdicts
+    return None if verdicts is None else {word: verdicts.get(word, 0) for word in VOTE_WORDS}
+
+
+def _alerts_without_outages(status: Status) -> Iterator[StatusAlert]:
+    """Return all alerts except those of the kind "outage", which only summarize other alerts."""
+    return (row for row in status.attention if row.kind != OUTAGE)
+
+
+def _count(found: Iterator[str], words: Sequence[str]) -> dict[str, float]:
+    """Count how often each of ``words`` occurs in ``found``, including zero counts."""
+    counts = Counter(found)
+    return {word: counts[word] for word in words}
+
+
+def _lease_held(s: _Scrape) -> bool:
+    return s.status.lease is not None and s.status.lease.is_valid_at(s.now.boot)
+
+
+def _lease_remaining_s(s: _Scrape) -> float | None:
+    lease = s.status.lease
+    return None if lease is None else max(lease.good_until_boot - s.now.boot, 0.0)
+
+
+def _oldest_changes(s: _Scrape) -> dict[str, float]:
+    oldest: dict[str, float] = {}
+    for change in s.status.changes:
+        if change.state in CHANGE_STATES and not change.dropped:
+            oldest[change.state] = min(change.created_wall, oldest.get(change.state, math.inf))
+    return oldest
+
+
+def _build_labels(s: _Scrape) -> dict[tuple[str, ...], float]:
+    build = s.build
+    return {(build.version, build.election, build.provider, build.instance_id): 1.0}
+
+
+_PROCESS: tuple[_Metric[_ProcessScrape], ...] = (
+    _counter("process_cpu_seconds_total", "CPU time of this process.", lambda s: process.cpu_s()),
+    _gauge("process_open_fds", "Open file descriptors.", lambda s: process.open_files()),
+    _gauge(
+        "process_max_fds", "Maximum number of open file descriptors.", lambda s: process.files_max()
+    ),
+    _gauge(
+        "process_virtual_memory_bytes",
+        "Virtual memory size of this process, in bytes.",
+        lambda s: process.memory_bytes(resident=False),
+    ),
+    _gauge(
+        "process_virtual_memory_max_bytes",
+        "Virtual memory limit in bytes.",
+        lambda s: process.memory_bytes_max(),
+    ),
+    _gauge(
+        "process_resident_memory_bytes",
+        "Resident memory size of this process, in bytes.",
+        lambda s: process.memory_bytes(resident=True),
+    ),
+    _gauge("process_start_time_seconds", "When this process started.", lambda s: s.started_wall),
+    _counter(
+        "dnslb_log_lines_dropped_total",
+        "Log lines dropped because standard error was not writable.",
+        lambda s: dropped_log_lines(),
+    ),
+)
+_CHECKS: tuple[_Metric[_ProcessScrape], ...] = (
+    _gauge(
+        "dnslb_held_connections",
+        "Idle connections that the built-in agent keeps open to endpoints, to detect failures "
+        "sooner.",
+        lambda s: s.counters.checks().held,
+    ),
+    _counter(
+        "dnslb_checks_total",
+        "Health checks that this instance has made.",
+        lambda s: s.counters.checks().started,
+    ),
+    _counter(
+        "dnslb_checks_missed_total",
+        "Health checks skipped because this instance was overloaded.",
+        lambda s: s.counters.checks().missed,
+    ),
+)
+_ENDPOINT = ("lb", "endpoint", "address")
+_METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
+    _counter("general_errors_total", "Errors of any kind.", _all_errors),
+    _counter(
+        "dnscontroller_errors_dns",
+        "Failed reads and writes at the provider.",
+        lambda s: s.total(*DNS_ERRORS),
+    ),
+    _counter(
+        "dnscontroller_lb_updates_total",
+        "Number of times that a load balancer's set of healthy endpoints changed.",
+        lambda s: s.total("living_changes"),
+    ),
+    _counter(
+        "dnscontroller_zone_updates_by_name",
+        "DNS updates written to the provider, by zone.",
+        lambda s: by_label(s.status.counters, "writes"),
+        by=("zone",),
+    ),
+    lambda s: s.counters.dns_sync_ms,
+    _counter(
+        "etcdcontroller_errors_etcd",
+        "Failed etcd reads and writes.",
+        lambda s: s.counters.etcd_errors,
+    ),
+    lambda s: s.counters.etcd_sync_ms,
+    lambda s: s.counters.etcd_monitor_sync_ms,
+    _gauge("etcdcontroller_agents_total", "Configured agents.", lambda s: len(s.agents)),
+    _gauge(
+        "etcdcontroller_agents_up",
+        "Agents whose last report is recent enough for their votes to count.",
+        lambda s: sum(agent.fresh for agent in s.agents),
+    ),
+    _gauge(
+        "etcdcontroller_agents_down",
+        "Agents that have no recent report, so their votes do not count.",
+        lambda s: sum(not agent.fresh for agent in s.agents),
+    ),
+    _gauge(
+        "etcdcontroller_agents_status_age",
+        "Seconds since the agent's last report; absent if there was none.",
+        lambda s: {
+            a.name: max(s.now.mono - a.seen_mono, 0.0) for a in s.agents if a.seen_mono is not None
+        },
+        by=("agent",),
+    ),
+    _gauge(
+        "etcdcontroller_agent_healthy_endpoints",
+        "Health checks that pass in the agent's latest report; 0 if that report has expired.",
+        lambda s: {a.name: a.healthy if a.fresh else 0 for a in s.agents},
+        by=("agent",),
+    ),
+    _gauge(
+        "etcdcontroller_lb_total_endpoints",
+        "Configured endpoints.",
+        lambda s: {lb.name: lb.total for lb in s.lbs},
+        by=("lb",),
+    ),
+    _gauge(
+        "etcdcontroller_lb_healthy_endpoints",
+        "Endpoints that count as healthy, after overrides.",
+        lambda s: {lb.name: lb.living for lb in s.lbs},
+        by=("lb",),
+    ),
+    _gauge(
+        "etcdcontroller_lb_unhealthy_endpoints",
+        "Endpoints that count as unhealthy, drained or unknown.",
+        lambda s: {lb.name: lb.total - lb.living for lb in s.lbs},
+        by=("lb",),
+    ),
+    *_PROCESS,
+    _gauge(
+        "dnslb_loadbalancers",
+        "Load balancers by state.",
+        lambda s: _count((lb.state for lb in s.lbs), LB_STATES),
+        by=("state",),
+    ),
+    _gauge(
+        "dnslb_lb_dead_endpoints",
+        "Endpoints that the agents report as down, not counting those drained or forced down.",
+        lambda s: {lb.name: lb.dead for lb in s.lbs},
+        by=("lb",),
+    ),
+    _gauge(
+        "dnslb_endpoint_up",
+        "1 if a majority of agents reports the endpoint as up, 0 if a majority reports it as down.",
+        _endpoints_up,
+        by=_ENDPOINT,
+    ),
+    _counter(
+        "dnslb_endpoint_down_seconds_total",
+        "Total time for which the endpoint was down.",
+        _of_endpoints(lambda one: one.seen.down_s),
+        by=_ENDPOINT,
+    ),
+    _counter(
+        "dnslb_endpoint_outages_total",
+        "Number of times the endpoint went down.",
+        _of_endpoints(lambda one: one.seen.outages),
+        by=_ENDPOINT,
+    ),
+    _gauge(
+        "dnslb_endpoint_outage_seconds_max",
+        "The endpoint's longest outage since startup.",
+        _of_endpoints(lambda one: one.seen.longest_s),
+        by=_ENDPOINT,
+    ),
+    _counter(
+        "dnslb_endpoint_withdrawals_total",
+        "Times that this instance withdrew the endpoint from DNS while it was down.",
+        _of_endpoints(lambda one: one.withdrawals),
+        by=_ENDPOINT,
+    ),
+    _counter(
+        "dnslb_endpoint_withdrawal_seconds_total",
+        "Total time from the endpoint going down until the provider accepted its withdrawal, "
+        "summed over all outages.",
+        _of_endpoints(lambda one: one.withdrawal_s),
+        by=_ENDPOINT,
+    ),
+    _gauge(
+        "dnslb_published_addresses",
+        "Number of addresses in the load balancer's DNS records; absent until dnslb has read them.",
+        lambda s: {lb.name: len(lb.published) for lb in s.lbs if lb.published is not None},
+        by=("lb",),
+    ),
+    _gauge(
+        "dnslb_site_addresses",
+        "Addresses per site. The state label is all, living (healthy) or dead (unhealthy).",
+        lambda s: {
+            (site.name, state): count
+            for site in s.status.sites
+            for state, count in (
+                ("all", site.counts.total),
+                ("living", site.counts.living),
+                ("dead", site.counts.dead),
+            )
+        },
+        by=("site", "state"),
+    ),
+    _gauge(
+        "dnslb_frozen",
+        "1 if dnslb has stopped updating this load balancer because of a configuration or "
+        "internal error.",
+        lambda s: {lb.name: 1 for lb in s.lbs if lb.frozen is not None},
+        by=("lb",),
+    ),
+    _gauge(
+        "dnslb_verdicts",
+        "Number of health checks that are up, down or unknown, by majority vote of the agents.",
+        _verdicts,
+        by=("verdict",),
+    ),
+    _gauge(
+        "dnslb_votes",
+        "Number of up, down and unknown votes in each agent's report; absent if the report has "
+        "expired.",
+        _votes,
+        by=("agent", "vote"),
+    ),
+    _gauge(
+        "dnslb_agent_suspect",
+        "1 for an agent that reports all or most endpoints as down while the others do not.",
+        lambda s: {agent.name: agent.suspect for agent in s.agents},
+        by=("agent",),
+    ),
+    _gauge(
+        "dnslb_changes",
+        "DNS changes that are not yet applied, by state (pending, held or applying).",
+        lambda s: _count((change.state for change in s.status.changes), CHANGE_STATES),
+        by=("state",),
+    ),
+    _gauge(
+        "dnslb_held_changes",
+        "Changes that wait for approval.",
+        lambda s: sum(c.state == "held" and not c.dropped for c in s.status.changes),
+    ),
+    _gauge(
+        "dnslb_change_oldest_timestamp_seconds",
+        "Unix time at which the oldest DNS change was created, by state; absent if no change "
+        "has that state.",
+        _oldest_changes,
+        by=("state",),
+    ),
+    _gauge(
+        "dnslb_paused",
+        "Number of operator pauses that currently stop DNS updates.",
+        lambda s: len(s.status.operator.pauses),
+    ),
+    _gauge(
+        "dnslb_overrides",
+        "Number of active drain, force-up and force-down overrides.",
+        lambda s: len(s.status.operator.overrides),
+    ),
+    _gauge(
+        "dnslb_attention",
+        "Firing alerts, by severity.",
+        lambda s: _count((row.severity for row in _alerts_without_outages(s.status)), SEVERITIES),
+        by=("severity",),
+    ),
+    _gauge(
+        "dnslb_attention_rows",
+        "Firing alerts, by kind (as in `dnslbctl --json status`) and severity; absent if none.",
+        lambda s: Counter((row.kind, row.severity) for row in _alerts_without_outages(s.status)),
+        by=("kind", "severity"),
+    ),
+    _gauge(
+        "dnslb_alerts",
+        "Critical alerts and warnings that are not a consequence of another; absent if none.",
+        lambda s: root_cause_counts(s.status.attention),
+        by=("kind", "severity", "title", "subject"),
+    ),
+    _gauge(
+        "dnslb_outages",
+        "Current outages (groups of endpoints that failed together). The individual alerts of "
+        "an outage are counted in `dnslb_attention`.",
+        lambda s: _count(
+            (row.severity for row in s.status.attention if row.kind == OUTAGE), SEVERITIES
+        ),
+        by=("severity",),
+    ),
+    _gauge(
+        "dnslb_failover_blocked",
+        "Names whose failover is overdue or whose health is unknown (up to 101), by whether "
+        "another critical alert explains why.",
+        lambda s: _count(
+            (
+                "true" if row.part_of else "false"
+                for row in s.status.attention
+                if row.kind == FAILOVER_BLOCKED
+            ),
+            ("true", "false"),
+        ),
+        by=("explained",),
+    ),
+    _gauge(
+        "dnslb_gate_closed",
+        "1 while DNS updates are blocked until startup completes or the previous leader's "
+        "writes finish.",
+        lambda s: s.status.gate is not None,
+    ),
+    _gauge(
+        "dnslb_zone_last_success_timestamp_seconds",
+        "Unix time of the last successful write to the zone; absent if there has been none.",
+        lambda s: {z.name: z.last_success_wall for z in s.zones if z.last_success_wall is not None},
+        by=("zone",),
+    ),
+    _gauge(
+        "dnslb_zone_last_read_timestamp_seconds",
+        "Unix time of the last successful read of the zone; absent if there has been none.",
+        lambda s: {z.name: z.last_read_wall for z in s.zones if z.last_read_wall is not None},
+        by=("zone",),
+    ),
+    _gauge(
+        "dnslb_zone_failures",
+        "Consecutive failed provider calls for the zone.",
+        lambda s: {zone.name: zone.failures for zone in s.zones},
+        by=("zone",),
+    ),
+    _gauge(
+        "dnslb_zone_down",
+        "1 while provider calls fail for the whole zone, so it has no failover; 0 otherwise, "
+        "even if calls fail for individual names.",
+        lambda s: {z.name: z.failures > 0 and not z.refused for z in s.zones},
+        by=("zone",),
+    ),
+    _gauge(
+        "dnslb_zone_server_lagging",
+        "Record sets that dnslb has updated but this name server does not serve yet; absent "
+        "if none.",
+        lambda s: {
+            (z.name, lag.server): lag.count for z in s.zones for lag in z.lagging if lag.is_fault
+        },
+        by=("zone", "server"),
+    ),
+    _gauge(
+        "dnslb_zone_server_lag_seconds",
+        "Age of the oldest DNS update that this name server does not serve yet.",
+        lambda s: {
+            (z.name, lag.server): max(s.now.wall - lag.since_wall, 0.0)
+            for z in s.zones
+            for lag in z.lagging
+            if lag.is_fault
+        },
+        by=("zone", "server"),
+    ),
+    _gauge(
+        "dnslb_zone_unverified",
+        "1 if dnslb cannot verify that updates are published, because it can query none of "
+        "the zone's name servers.",
+        lambda s: {z.name: 1 for z in s.zones if z.is_verified and z.unverified is not None},
+        by=("zone",),
+    ),
+    _gauge(
+        "dnslb_leader", "1 if this instance is the leader.", lambda s: s.cluster.role == "leader"
+    ),
+    _gauge(
+        "dnslb_leader_known",
+        "1 if this instance knows which instance is the leader.",
+        lambda s: s.cluster.leader is not None,
+    ),
+    _gauge(
+        "dnslb_lease_held",
+        "1 while this instance holds the lease (the right to update DNS).",
+        _lease_held,
+    ),
+    _gauge(
+        "dnslb_lease_remaining_seconds",
+        "How long the lease is still valid.",
+        _lease_remaining_s,
+    ),
+    _gauge(
+        "dnslb_term",
+        "The current election term, which increases with each new leader.",
+        lambda s: s.cluster.term,
+    ),
+    _gauge("dnslb_members", "Members of the cluster.", lambda s: len(s.cluster.members)),
+    lambda s: s.counters.decided_to_applied_s,
+    lambda s: s.counters.applied_to_published_s,
+    _counter(
+        "dnslb_controller_total",
+        "Internal controller events, for debugging; the name label is the type of event.",
+        lambda s: {
+            name: s.total(name)
+            for name in sorted({key.partition(":")[0] for key in s.status.counters})
+        },
+        by=("name",),
+    ),
+    _counter(
+        "dnslb_kubernetes_errors_total",
+        "Failed reads and writes of the leader election Lease at the Kubernetes API server.",
+        lambda s: s.counters.kubernetes_errors,
+    ),
+    _counter(
+        "dnslb_loop_stalls_total",
+        "Number of times that dnslb's event loop was blocked for more than 100 ms.",
+        lambda s: s.total("loop_stalls"),
+    ),
+    _gauge(
+        "dnslb_loop_stall_seconds_max",
+        "The longest event loop stall since startup.",
+        lambda s: s.counters.stalled_s_max,
+    ),
+    *_CHECKS,
+    _counter(
+        "dnslb_refused_total",
+        "Incoming connections and requests that dnslb rejected or closed, by listener and reason.",
+        lambda s: s.counters.refused,
+        by=("listener", "reason"),
+    ),
+    _counter(
+        "dnslb_reloads_total",
+        "Successful reloads of the configuration.",
+        lambda s: s.counters.reloads,
+    ),
+    _counter(
+        "dnslb_reloads_refused_total",
+        "Reloads rejected because of configuration errors.",
+        lambda s: s.counters.reloads_refused,
+    ),
+    _gauge("dnslb_dry_run", "1 if running with `--dry-run`.", lambda s: s.status.dry_run),
+    _gauge(
+        "dnslb_start_time_seconds", "When this process started.", lambda s: s.build.started.wall
+    ),
+    _gauge(
+        "dnslb_build_info",
+        "Always 1; the labels describe this instance.",
+        _build_labels,
+        by=("version", "election", "provider", "instance"),
+    ),
+)

@@ -1,0 +1,91 @@
+"""Serves ``/metrics``, ``/healthz`` and ``/readyz``, which are read-only and expose no secrets.
+
+``/healthz`` only depends on the event loop, so that a provider outage never makes a supervisor kill
+the daemon. ``/readyz`` only fails during startup and shutdown, or after starting with a
+configuration error.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+import trio
+
+from dnslb.control.metrics.exposition import CONTENT_TYPE, Family, Histogram
+from dnslb.control.metrics.families import BuildInfo, Counters, agent_families, families
+from dnslb.model.election.cluster import ClusterView
+from dnslb.model.election.lease import Lease
+from dnslb.model.views.status import Status
+from dnslb.net.clock import Clock
+from dnslb.net.http.messages import Handler, Response, Routes, ServerRequest
+from dnslb.net.http.server_connection import HttpLimits
+from dnslb.ports import Watched
+
+LIMITS = HttpLimits(
+    header_bytes_max=8 * 1024,
+    body_bytes_max=0,
+    connections_max=64,
+    connections_per_peer_max=32,
+    handler_s=10.0,
+    idle_s=120.0,
+    grace_s=1.0,
+)
+"""The limits for the HTTP server that serves these routes."""
+
+NotReady = Callable[[], str | None]
+"""Returns why the daemon is not ready (such as starting or stopping), or None when it is ready."""
+
+
+def make_handler(
+    status: Watched[Status],
+    lease: Callable[[], Lease | None],
+    cluster: Callable[[], ClusterView],
+    counters: Counters,
+    build: BuildInfo,
+    clock: Clock,
+    not_ready: NotReady,
+) -> Handler:
+    """Create the HTTP handler for a daemon's metrics port.
+
+    ``lease`` returns the current lease with its expiry time. The status omits that time, because it
+    changes several times a second.
+    """
+
+    def read() -> Iterator[Family | Histogram]:
+        shown = replace(status.value, lease=lease())
+        return families(shown, cluster(), counters, build, clock.now())
+
+    return _routes(read, not_ready)
+
+
+def make_agent_handler(counters: Counters, started_wall: float) -> Handler:
+    """Create the HTTP handler for the metrics port of a standalone agent, which is ready once it
+    listens.
+    """
+    return _routes(lambda: agent_families(counters, started_wall), lambda: None)
+
+
+def _routes(read: Callable[[], Iterator[Family | Histogram]], not_ready: NotReady) -> Handler:
+    async def metrics(request: ServerRequest) -> Response:
+        parts = []
+        for family in read():
+            for piece in family.pieces():
+                parts.append(piece)
+                await trio.lowlevel.checkpoint()
+        return Response(200, "".join(parts).encode(), CONTENT_TYPE)
+
+    async def healthz(request: ServerRequest) -> Response:
+        return Response.text(200, "ok")
+
+    async def readyz(request: ServerRequest) -> Response:
+        why_not = not_ready()
+        return Response.text(200, "ready") if why_not is None else Response.text(503, why_not)
+
+    return Routes(
+        {
+            ("GET", "/metrics"): metrics,
+            ("GET", "/healthz"): healthz,
+            ("GET", "/readyz"): readyz,
+        }
+    )

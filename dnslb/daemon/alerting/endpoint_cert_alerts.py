@@ -1,0 +1,71 @@
+"""Raises alerts for the TLS certificates of endpoints and of checks that expire soon."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from datetime import UTC, datetime
+
+from dnslb.advice.check_failures import client_certificate_expiry
+from dnslb.api.alert_kinds import Kind
+from dnslb.decide.status.explanations import join_limited
+from dnslb.model.votes.health import Report
+from dnslb.ports import Alerts
+
+EXPIRES = Kind.CERTIFICATE_EXPIRES
+ROWS_MAX = 20
+_NEXT_STEP = "renew the certificate, reload the server, and check why automatic renewal did not run"
+
+
+class ExpiringCertificates:
+    """Keeps one alert per certificate expiry date, since many endpoints may share a certificate."""
+
+    def __init__(self, alerts: Alerts) -> None:
+        self._alerts = alerts
+        self._expiries_by_agent: dict[str, Mapping[str, float]] = {}
+        self._days: frozenset[str] = frozenset()
+        self._own: Mapping[str, float] = {}
+
+    def set_own(self, expiring: Mapping[str, float]) -> None:
+        """Update the alerts for this instance's client certificates, given by path."""
+        if expiring == self._own:
+            return
+        for path in self._own.keys() - expiring.keys():
+            self._alerts.clear(EXPIRES, path)
+        self._own = expiring
+        for path, ends_wall in expiring.items():
+            sentence = client_certificate_expiry(path, ends_wall)
+            self._alerts.put("warning", EXPIRES, path, sentence, "renew the client certificate")
+
+    def add_report(self, report: Report, agents: Collection[str]) -> None:
+        """Update the alerts from a health report.
+
+        Data from agents that are not in ``agents`` is dropped.
+        """
+        if not report.complete:
+            # Wait for a complete report, because a newly started agent has not seen all
+            # certificates yet.
+            return
+        seen = {name: ends for name, ends in self._expiries_by_agent.items() if name in agents}
+        seen.pop(report.agent, None)
+        if report.expiring and report.agent in agents:
+            monitors = report.monitors.monitors
+            seen[report.agent] = {monitors[i].url: at for i, at in report.expiring.items()}
+        if seen != self._expiries_by_agent:
+            self._expiries_by_agent = seen
+            self._show()
+
+    def _show(self) -> None:
+        ends: dict[str, float] = {}
+        for one in self._expiries_by_agent.values():
+            for url, at in one.items():
+                ends[url] = min(at, ends.get(url, at))
+        by_day: dict[str, list[str]] = {}
+        for url, at in sorted(ends.items(), key=lambda item: (item[1], item[0])):
+            by_day.setdefault(datetime.fromtimestamp(at, UTC).date().isoformat(), []).append(url)
+        days = list(by_day)[:ROWS_MAX]
+        for day in self._days.difference(days):
+            self._alerts.clear(EXPIRES, day)
+        self._days = frozenset(days)
+        for day in days:
+            sentence = f"the certificate of {join_limited(by_day[day], 3)} expires on {day}"
+            self._alerts.put("warning", EXPIRES, day, sentence, _NEXT_STEP)

@@ -1,0 +1,40 @@
+"""Refers to an alert by its title and subject, in log lines and notifications."""
+
+from __future__ import annotations
+
+from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
+from dnslb.model.views.status import NO_FACTS, OUTAGE, Status, StatusAlert
+
+
+def label_of(alert: StatusAlert, lb: str | None = None) -> str:
+    """Return an alert's title and subject; ``lb`` is the load balancer it concerns, if known."""
+    facts = alert.facts or NO_FACTS
+    shown = display_subject(alert.kind, alert.subject, facts.server)
+    if alert.kind == OUTAGE:
+        names = facts.names or ([lb] if lb else [])
+        shown = facts.shown_subject or outage_subject(alert.subject, alert.severity, names)
+    elif lb and has_change_id(alert.kind):
+        shown += f" for {lb}"
+    elif facts.shown_subject:
+        shown = f"{shown} for {facts.shown_subject}" if facts.held else facts.shown_subject
+    return alert_label(alert.kind, alert.severity, shown)
+
+
+def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
+    """Return an outage alert with what it is about in ``status``, for a later `label_of`.
+
+    Its own subject is the address that failed first, which may have recovered or belong to only one
+    of its names. Those names also include the ones that are only degraded.
+    """
+    if alert.kind != OUTAGE or alert.facts is None:
+        return alert
+    known = (status.loadbalancers.get(name) for name in alert.facts.names)
+    views = [view for view in known if view is not None and view.deaths]
+    if not views:
+        return alert
+    shared = set.intersection(*({death.address for death in view.deaths} for view in views))
+    if (address := alert.subject.partition(" ")[0]) not in shared:
+        address = shared.pop() if len(shared) == 1 else ""
+    down = [view.name for view in views if view.state == "down" and alert.severity == "critical"]
+    shown = outage_subject(address, alert.severity, down or alert.facts.names)
+    return alert._replace(facts=alert.facts._replace(shown_subject=shown))

@@ -1,0 +1,207 @@
+"""Logs every alert that the status shows, when it fires and when it resolves.
+
+Code that raises an alert does not log it as well. `alert_changes` decides when a line is due.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Container, Mapping
+
+import trio
+
+from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.api.alert_titles import alert_title, has_change_id
+from dnslb.daemon.alerting.labels import label_of, with_shown_subject
+from dnslb.daemon.alerting.log_fields import AlertSubjects
+from dnslb.daemon.alerting.log_resolution import find_successor, missing_evidence, why_still_true
+from dnslb.daemon.alerting.log_throttle import (
+    LINES_PER_S,
+    AlertChange,
+    AlertChanges,
+    AlertKey,
+    Backlog,
+)
+from dnslb.decide.status.explanations import plural
+from dnslb.model.views.status import MORE, Severity, Status, StatusAlert
+
+TICK_S = 1.0
+_STEP_DOWN_S = 2.0
+"""An alert that ends this soon after the lease is lost ended because only a leader tracks it."""
+_LEVELS: Mapping[Severity, int] = {
+    "critical": logging.ERROR,
+    "warning": logging.WARNING,
+    "info": logging.INFO,
+}
+REPLACED_EVENTS = frozenset({"caught-up", *(kind.entry.event for kind in Kind if kind.entry.event)})
+"""The event kinds that are logged only at debug level, because an alert reports the same thing.
+
+The alert's log line carries the event's fields.
+"""
+
+log = logging.getLogger("dnslb.alerts")
+
+
+class AlertLog:
+    """Writes the alerts of each status to the log.
+
+    ``mono`` reads the monotonic clock. ``why_unchecked`` takes the kind and subject of an ended
+    alert, and returns a clause for its log line if the cluster cannot evaluate it, or else "".
+    """
+
+    def __init__(
+        self,
+        mono: Callable[[], float],
+        why_unchecked: Callable[[str, str], str] = lambda _kind, _subject: "",
+    ) -> None:
+        self._mono = mono
+        self._why_unchecked = why_unchecked
+        self._changes = AlertChanges()
+        self._status: Status | None = None
+        self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
+        """The load balancer and addresses of each firing alert, for the line that resolves it."""
+        self._logged: dict[AlertKey, StatusAlert] = {}
+        """Each firing alert as it was last logged, for the label in the line that resolves it."""
+        self._last_seen_with: dict[AlertKey, Container[AlertKey]] = {}
+        """For each firing alert, the alerts of the last status that listed it."""
+        self._lease_lost_mono = -math.inf
+        self._is_stopping = False
+
+    def stop(self) -> None:
+        """Stop logging alerts as resolved, because shutdown clears them without fixing anything."""
+        self._is_stopping = True
+
+    def observe(self, status: Status) -> None:
+        """Log what changed since the previous status. Costs nothing if the alerts are the same."""
+        before, self._status = self._status, status
+        if status.lease is not None:
+            self._lease_lost_mono = -math.inf
+        elif before is not None and before.lease is not None:
+            self._lease_lost_mono = self._mono()
+        if before is None or status.attention is not before.attention:
+            self._write(status)
+
+    async def run(self) -> None:
+        """Write delayed lines when they become due, until cancelled."""
+        while True:
+            await trio.sleep(TICK_S)
+            if self._status is not None:
+                self._write(self._status)
+
+    def _write(self, status: Status) -> None:
+        subjects = AlertSubjects(status)
+        for line in self._changes.advance(status.attention, self._mono()):
+            if isinstance(line, Backlog):
+                _log_backlog(line)
+                continue
+            key = (line.alert.kind, line.alert.subject)
+            if line.transition == "resolved":
+                about, older = self._fields_by_alert.pop(key), self._last_seen_with.pop(key)
+                self._log_ended(self._logged.pop(key), about, older, status)
+            else:
+                self._logged[key] = with_shown_subject(line.alert, status)
+                self._fields_by_alert[key] = subjects.fields(line.alert)
+                _log_active(line, self._fields_by_alert[key])
+        active = {(row.kind, row.subject) for row in status.attention}
+        self._last_seen_with |= dict.fromkeys(active & self._fields_by_alert.keys(), active)
+
+    def _log_ended(
+        self,
+        alert: StatusAlert,
+        about: Mapping[str, str],
+        older: Container[AlertKey],
+        status: Status,
+    ) -> None:
+        """Log that an alert has ended; ``older`` has the alerts that it was last listed with."""
+        if self._is_stopping:
+            return
+        fields = _fields(alert, "resolved", about)
+        lb = about.get("lb")
+        label = label_of(alert, lb)
+        if (successor := find_successor(alert, lb, older, status)) is not None:
+            successor = with_shown_subject(successor, status)
+            text = f"alert replaced: {_describe_replacement(alert, lb, successor)}"
+        elif why := self._why_not_evaluated(alert, about, status) or why_still_true(
+            alert, about, status
+        ):
+            text = f"alert closed: {label}; {why}"
+        else:
+            text = f"alert resolved: {label}"
+            if lb and lb not in status.loadbalancers:
+                text += f"; {lb} was removed from the configuration"
+            if alert.kind == Kind.NOT_PUBLISHED and alert.subject != MORE:
+                fields |= _event_fields(alert, about) | {"event": "caught-up"}
+        log.info("%s", text, extra={"fields": fields})
+
+    def _why_not_evaluated(
+        self, alert: StatusAlert, about: Mapping[str, str], status: Status
+    ) -> str | None:
+        """Explain why this instance cannot tell whether an ended alert is still true, or None."""
+        why = self._why_unchecked(alert.kind, alert.subject)
+        if not why and self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
+            why = "the next leader raises it again if it still applies"
+        if not why:
+            missing = missing_evidence(alert, about, status)
+            return missing and f"cannot be checked while {missing}"
+        # A change in the cluster ended the alert, so its return does not count as flapping.
+        self._changes.forget((alert.kind, alert.subject))
+        return why
+
+
+def _describe_replacement(alert: StatusAlert, lb: str | None, successor: StatusAlert) -> str:
+    if has_change_id(alert.kind) and successor.kind == alert.kind:
+        return f"held change {alert.subject} is now change {successor.subject}"
+    is_same = successor.subject == alert.subject
+    new = alert_title(successor.kind, successor.severity) if is_same else label_of(successor)
+    return f"{label_of(alert, lb)}, now reported as: {new}"
+
+
+def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:
+    transition, alert = change.transition, change.alert
+    fields = _fields(alert, "firing", about)
+    if alert.part_of is not None:
+        fields["part_of"] = alert.part_of
+    if transition != "updated":
+        fields |= _event_fields(alert, about)
+    fields["next"] = alert.next
+    text = f"alert {transition}: {alert.sentence}"
+    if transition == "flapping":
+        text = f"alert firing: {alert.sentence} (this alert is flapping)"
+    elif (before := change.before) is not None and before.sentence == alert.sentence:
+        lowered = f"severity lowered from {before.severity} to {alert.severity}"
+        text = f"alert updated: {lowered}; {alert.sentence}"
+    log.log(_LEVELS[alert.severity], "%s", text, extra={"fields": fields})
+
+
+def _log_backlog(backlog: Backlog) -> None:
+    kind, severity, alerts = backlog
+    log.log(
+        _LEVELS[severity],
+        "alerts delayed by the log rate limit: %s will be logged at %g per second, unless "
+        "resolved first",
+        *(plural(alerts, f"more {kind} alert"), LINES_PER_S),
+        extra={"fields": {"kind": kind, "severity": severity, "delayed": alerts}},
+    )
+
+
+def _fields(alert: StatusAlert, state: str, about: Mapping[str, str]) -> dict[str, str]:
+    identity = {"kind": alert.kind, "subject": alert.subject}
+    return {**identity, "state": state, "severity": alert.severity, **about}
+
+
+def _event_fields(alert: StatusAlert, about: Mapping[str, str]) -> dict[str, str]:
+    """Return the log fields of the event that corresponds to this alert.
+
+    The alert is logged instead of that event, so it carries the event's fields, which log filters
+    may rely on.
+    """
+    event = entry_of(alert.kind).event
+    if alert.subject == MORE or not event:
+        return {}
+    if event == "held":
+        addresses = about.get("address", "").replace(",", ", ")
+        return {"event": event, "id": alert.subject, "addresses": addresses}
+    if alert.kind == Kind.NOT_PUBLISHED:
+        return {"event": event, "server": alert.subject.partition(" at ")[2]}
+    return {"event": event}

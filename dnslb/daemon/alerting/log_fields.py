@@ -1,0 +1,78 @@
+"""Finds the load balancer and the addresses that an alert is about, for its log fields."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cached_property
+
+from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.model.names import is_ip_address
+from dnslb.model.views.status import OUTAGE, ChangeView, Status, StatusAlert
+
+ADDRESSES_MAX = 10
+
+
+def _reports_failed_addresses(alert: StatusAlert) -> bool:
+    """Return whether an alert is about one name's addresses that are down."""
+    entry = entry_of(alert.kind)
+    return entry.scope == "name" and Kind.OUTAGE.entry in entry.causes
+
+
+class AlertSubjects:
+    """Maps each alert in a status to the load balancer and addresses that it concerns."""
+
+    def __init__(self, status: Status) -> None:
+        self._status = status
+
+    def fields(self, alert: StatusAlert) -> dict[str, str]:
+        """Return the alert's ``lb`` and ``address`` log fields, where they apply.
+
+        Addresses are comma-separated.
+        """
+        lb, addresses = self._about(alert)
+        found = {"lb": lb, "address": ",".join(sorted(set(addresses))[:ADDRESSES_MAX])}
+        return {name: value for name, value in found.items() if value}
+
+    def _about(self, alert: StatusAlert) -> tuple[str, Iterable[str]]:
+        status, first_word = self._status, alert.subject.partition(" ")[0]
+        scope = entry_of(alert.kind).scope
+        if scope == "change" and alert.subject in self._changes:
+            change = self._changes[alert.subject]
+            return change.key.name, set(change.before) ^ set(change.after)
+        if scope == "override":
+            return self._of_override(alert.subject)
+        if alert.kind == OUTAGE:
+            return self._of_outage(alert.subject, first_word)
+        view = status.loadbalancers.get(first_word)
+        if view is None or (first_word in status.zones and scope != "name"):
+            return "", ()
+        deaths = view.deaths if _reports_failed_addresses(alert) else ()
+        return view.name, (death.address for death in deaths)
+
+    def _of_outage(self, subject: str, first_address: str) -> tuple[str, Iterable[str]]:
+        """Return the load balancer (if only one is affected) and the address of an outage alert.
+
+        An outage is named after the address that failed first, and may span many load balancers.
+        Once that address has recovered, the addresses that are still down take its place.
+        """
+        effects = (row for row in self._status.attention if row.part_of == subject)
+        names = {row.subject for row in effects if _reports_failed_addresses(row)}
+        is_one = len(names) == 1 and names <= self._status.loadbalancers.keys()
+        views = (self._status.loadbalancers.get(name) for name in names)
+        down = {death.address for view in views if view is not None for death in view.deaths}
+        addresses = down if down and first_address not in down else {first_address}
+        return (names.pop() if is_one else ""), addresses
+
+    def _of_override(self, subject: str) -> tuple[str, Iterable[str]]:
+        overrides = [o for o in self._status.operator.overrides.values() if o.endpoint == subject]
+        view = self._status.loadbalancers.get(overrides[0].lb) if overrides else None
+        if view is None:
+            return "", ()
+        lb = view.name if len(overrides) == 1 else ""
+        if is_ip_address(subject):
+            return lb, [subject]
+        return lb, (one.endpoint.address for one in view.endpoints if one.override == overrides[0])
+
+    @cached_property
+    def _changes(self) -> dict[str, ChangeView]:
+        return {change.id: change for change in self._status.changes if change.state == "held"}

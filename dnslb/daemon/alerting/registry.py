@@ -1,0 +1,140 @@
+"""Holds the alerts raised by the daemon itself.
+
+These alerts concern the process, its configuration (a rejected reload, a setting that needs a
+restart) and its provider accounts. `dnslbctl status` shows them together with the controller's
+alerts. Each is cleared when its cause goes away.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from dnslb.api.alert_kinds import Kind, PeerKind, entry_of
+from dnslb.decide.status.alerts.root_causes import link_to_root_causes
+from dnslb.model.views.status import (
+    NO_FACTS,
+    OUTAGE,
+    AlertFacts,
+    Severity,
+    Status,
+    StatusAlert,
+    alert_sort_key,
+)
+from dnslb.ports import Alerts
+
+CONFIG_REFUSED = Kind.CONFIG_REFUSED
+_SAME_OUTAGE_S = 5.0
+"""If this instance notices an outage at most this many seconds after the leader did, both count as
+the same outage.
+"""
+
+
+class ActiveAlerts:
+    """The daemon's firing alerts, keyed by kind and subject.
+
+    Raising an alert again keeps its start time. ``wall`` reads the wall clock in seconds.
+    ``changed`` is called whenever an alert fires, changes or resolves.
+    """
+
+    def __init__(self, wall: Callable[[], float], changed: Callable[[], None]) -> None:
+        self._wall = wall
+        self._changed = changed
+        self._rows: dict[tuple[str, str], StatusAlert] = {}
+        self._basis: object = None
+        self._merged: tuple[StatusAlert, ...] = ()
+
+    def put(
+        self,
+        severity: Severity,
+        kind: Kind | PeerKind,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
+    ) -> None:
+        older = self._rows.get((kind, subject))
+        since_wall = self._wall() if older is None else older.since_wall
+        row = StatusAlert(severity, kind, subject, since_wall, sentence, next_step, facts=facts)
+        if row != older:
+            self._rows = {**self._rows, (kind, subject): row}
+            self._changed()
+
+    def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
+        stay = {
+            key: row
+            for key, row in self._rows.items()
+            if key[0] != kind or subject not in (None, key[1])
+        }
+        if len(stay) != len(self._rows):
+            self._rows = stay
+            self._changed()
+
+    def merge_into(self, status: Status) -> Status:
+        """Return ``status`` with the daemon's alerts merged in, most urgent first.
+
+        The leader knows more about an outage, so its outage alert replaces this instance's.
+        """
+        basis = (status.attention, self._rows)
+        if basis != self._basis:
+            self._basis, self._merged = basis, self._merge(status)
+        return replace(status, attention=self._merged)
+
+    def without_local_alerts(self, rows: Iterable[StatusAlert]) -> list[StatusAlert]:
+        """Return the alerts that also apply to other instances, dropping the local ones."""
+        return [
+            r for r in rows if entry_of(r.kind).is_shared or (r.kind, r.subject) not in self._rows
+        ]
+
+    def _merge(self, status: Status) -> tuple[StatusAlert, ...]:
+        told = [row.since_wall for row in self._rows.values() if row.kind == OUTAGE]
+        is_told_until = max(told, default=-math.inf) + _SAME_OUTAGE_S
+        known = {
+            (row.kind, row.subject)
+            for row in status.attention
+            if row.kind != OUTAGE or row.since_wall > is_told_until
+        }
+        rows = [row for row in status.attention if (row.kind, row.subject) in known]
+        rows += (row for key, row in self._rows.items() if key not in known)
+        rows.sort(key=alert_sort_key)
+        return tuple(link_to_root_causes(rows, status.zones))
+
+
+class ProviderAlerts:
+    """The alerts of one provider in a multi-provider setup.
+
+    The provider's name is appended to each subject, and `clear` only affects this provider's
+    alerts.
+    """
+
+    def __init__(self, alerts: Alerts, provider: str) -> None:
+        self._alerts = alerts
+        self._provider = provider
+        self._firing_keys: set[tuple[Kind | PeerKind, str]] = set()
+
+    def put(
+        self,
+        severity: Severity,
+        kind: Kind | PeerKind,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
+    ) -> None:
+        self._firing_keys.add((kind, subject))
+        self._alerts.put(severity, kind, self._named(subject), sentence, next_step, facts)
+
+    def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
+        for one in [
+            one for one in self._firing_keys if one[0] == kind and subject in (None, one[1])
+        ]:
+            self._firing_keys.remove(one)
+            self._alerts.clear(kind, self._named(one[1]))
+
+    def clear_all(self) -> None:
+        for kind in {kind for kind, _ in self._firing_keys}:
+            self.clear(kind)
+
+    def _named(self, subject: str) -> str:
+        return f"{subject} ({self._provider})"

@@ -1,0 +1,115 @@
+"""Raises alerts for HTTP checks that pass without reaching the application."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from dnslb.advice.response_origin import checked_url, describe_origin, origin_advice
+from dnslb.api.alert_kinds import Kind
+from dnslb.decide.status.explanations import join_limited
+from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
+from dnslb.model.checks.response_origin import OriginNote
+from dnslb.model.votes.health import UP, Report
+from dnslb.ports import Alerts
+
+_WARNINGS: Mapping[OriginNote, Kind] = {
+    "stale": Kind.RESPONSE_STALE,
+    "became-file": Kind.RESPONSE_STATIC,
+}
+"""The alert kinds for responses that suggest that the application is already down."""
+_NOTICES: Mapping[OriginNote, Kind] = {
+    "cache": Kind.CHECK_CACHED,
+    "file": Kind.CHECK_STATIC,
+    "proxy": Kind.CHECK_PROXY,
+}
+"""The alert kinds for checks that would miss a failure. A static site is fine, so they are info."""
+_SUBJECT = "health checks"
+_Findings = frozenset[tuple[OriginNote, Monitor]]
+
+
+class ResponseOriginAlerts:
+    """Raises alerts when agents report that checks are answered by something other than the
+    application, such as a cache. There is one alert per kind of finding.
+    """
+
+    def __init__(self, alerts: Alerts) -> None:
+        self._alerts = alerts
+        # Each agent's latest report, and its checks that pass without reaching the application.
+        self._latest: dict[str, tuple[Report, _Findings]] = {}
+
+    def add_report(
+        self, report: Report, agents: Collection[str], lbs: Collection[LoadBalancer] = ()
+    ) -> None:
+        """Update the alerts from a report, and forget agents that are not in ``agents``."""
+        if not report.complete:
+            return  # A newly started agent has not seen all responses yet.
+        last, before = self._latest.get(report.agent, (None, frozenset()))
+        is_same = last is not None and _has_same_results(last, report)
+        found = before if is_same else _find(report, lbs)
+        self._latest[report.agent] = report, found
+        removed = [name for name in self._latest if name not in agents]
+        for name in removed:
+            del self._latest[name]
+        if removed or (found is not before and found != before):
+            self._show(frozenset(one for _, some in self._latest.values() for one in some))
+
+    def _show(self, findings: _Findings) -> None:
+        for note, kind in {**_WARNINGS, **_NOTICES}.items():
+            monitors = sorted(
+                (monitor for one, monitor in findings if one == note), key=checked_url
+            )
+            if not monitors:
+                self._alerts.clear(kind)
+                continue
+            urls = join_limited(list(dict.fromkeys(map(checked_url, monitors))), 3)
+            text, advice = describe_origin(note, urls), origin_advice(note, monitors)
+            if note in _WARNINGS:
+                step = f"check the application, and drain the server if it is down; {advice}"
+                self._alerts.put("warning", kind, _SUBJECT, text, step)
+            else:
+                self._alerts.put("info", kind, _SUBJECT, text, advice)
+
+
+def _has_same_results(last: Report, report: Report) -> bool:
+    is_same_list = last.monitors is report.monitors and last.origins is report.origins
+    return is_same_list and last.votes == report.votes
+
+
+def _find(report: Report, lbs: Collection[LoadBalancer]) -> _Findings:
+    """Return the checks in a report that pass without reaching the application.
+
+    A site with ``options-path`` is left out even while that check fails or has not started yet,
+    unless its response does not come from the application either.
+    """
+    if not report.origins:
+        return frozenset()
+    monitors = report.monitors.monitors
+    covered = {
+        _site(one.monitor) for lb in lbs if lb.visits.options_path for one in lb.visits.servers
+    } - {_site(monitors[i]) for i in report.origins if is_options_check(monitors[i])}
+    return frozenset(
+        (note, monitors[i])
+        for i, note in report.origins.items()
+        if report.votes[i] == UP
+        and _site(monitors[i]) not in covered
+        and not _is_reached_by_another_check(report, i)
+    )
+
+
+def _site(monitor: Monitor) -> tuple[str, str | None]:
+    return monitor.host, monitor.host_header
+
+
+def _is_reached_by_another_check(report: Report, index: int) -> bool:
+    """Return whether another HTTP check with the same address, port and Host header passes and
+    appears to reach the application.
+    """
+    listed = report.monitors
+    monitor = listed.monitors[index]
+    return any(
+        report.votes[i := listed.index_of[other]] == UP and i not in report.origins
+        for other in listed.by_host_port[monitor.host, monitor.port]
+        if other.protocol in HTTP_PROTOCOLS and other.host_header == monitor.host_header
+    )

@@ -1,0 +1,83 @@
+"""Raises ``info`` alerts for service checks that pass without having fully tested the server."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.decide.status.explanations import join_limited
+from dnslb.model.checks.check_failure_reason import ReasonKind
+from dnslb.model.checks.service_protocols import MYSQL_ACCOUNT
+from dnslb.model.votes.health import UP, Report
+from dnslb.ports import Alerts
+
+_TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
+    "connect-only": (
+        (
+            "the protocol-level health check has never passed on {endpoints}, so dnslb only "
+            "tests that the port accepts connections. A hung server would stay in DNS"
+        ),
+        (
+            "run dnslbctl why NAME to see the server's response. If the port expects TLS, use "
+            "tls://; if a connection test is enough, use tcp://"
+        ),
+    ),
+    "login-refused": (
+        (
+            "MySQL at {endpoints} refuses the health check's login, so dnslb tries to log in "
+            "only every 5 minutes. A server that hangs, or that fails behind a proxy, could stay "
+            "in DNS for that long"
+        ),
+        MYSQL_ACCOUNT,
+    ),
+    "service-error": (
+        (
+            "the health check of {endpoints} passes despite the error {error}, which dnslb does "
+            "not treat as a failure"
+        ),
+        "if clients get that error too, use an exec check that fails on it",
+    ),
+}
+"""The message and suggested next step of each alert.
+
+The key is the kind of reason that a check reports, and also the alert's kind.
+"""
+
+
+class ServiceCheckNotices:
+    """Raises ``info`` alerts for service checks that pass but could not fully test the server, such
+    as when the login was refused. There is one alert for each cause.
+    """
+
+    def __init__(self, alerts: Alerts) -> None:
+        self._alerts = alerts
+        self._warnings_by_agent: dict[str, frozenset[tuple[ReasonKind, str, str]]] = {}
+        """For each agent, the warnings in its latest report, as reason kind, endpoint URL and
+        detail.
+        """
+
+    def add_report(self, report: Report, agents: Collection[str]) -> None:
+        """Update the alerts from a report, and forget agents that are not in ``agents``."""
+        monitors = report.monitors.monitors
+        found = frozenset(
+            (reason.kind, f"{monitors[i].service}://{monitors[i].host_port}", reason.detail)
+            for i, reason in report.reasons.items()
+            if reason.kind in _TEXTS and report.votes[i] == UP and monitors[i].service
+        )
+        seen = {**self._warnings_by_agent, report.agent: found}
+        seen = {agent: some for agent, some in seen.items() if some and agent in agents}
+        if seen == self._warnings_by_agent:
+            return
+        self._warnings_by_agent = seen
+        for kind, (sentence, step) in _TEXTS.items():
+            if errors := {
+                u: e for some in seen.values() for of, u, e in sorted(some) if of == kind
+            }:
+                urls = sorted(errors)
+                # Quote one error, and name only the endpoints that return it.
+                if kind == "service-error":
+                    urls = [url for url in urls if errors[url] == errors[urls[0]]]
+                text = sentence.format(endpoints=join_limited(urls, 3), error=errors[urls[0]])
+                self._alerts.put("info", Kind(kind), "health checks", text, step)
+            else:
+                self._alerts.clear(Kind(kind))

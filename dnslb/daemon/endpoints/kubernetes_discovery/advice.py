@@ -1,0 +1,173 @@
+"""The problems of a Kubernetes discovery source, each with the operator's next step.
+
+Where a function takes ``place``, that is the configured URL, and ``source`` has the kubeconfig and
+the context that are in use.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from dnslb.config.tables.kubernetes_source import KubernetesSource
+from dnslb.daemon.endpoints.kubernetes_discovery.objects import CheckedNode, Listing, is_private
+from dnslb.daemon.endpoints.kubernetes_discovery.requests import RESOURCES, describe_objects
+from dnslb.decide.status.explanations import join_limited, plural
+from dnslb.errors import (
+    KubernetesError,
+    KubernetesInvalidResponse,
+    KubernetesRefusal,
+    KubernetesThrottled,
+)
+from dnslb.model.views.status import Severity
+
+_NO_SERVICE_ACCOUNT_STEP = (
+    "outside a pod, add kubeconfig=/PATH to the source or set KUBECONFIG; in a pod, mount the "
+    "service account token (the Helm chart mounts it if you enable any of its discovery.* values)"
+)
+
+
+class SourceProblem(NamedTuple):
+    """A problem of a discovery source, as the two parts of an alert. Neither ends with a period."""
+
+    sentence: str
+    step: str
+    severity: Severity = "warning"
+
+
+def request_problem(place: str, source: KubernetesSource, error: KubernetesError) -> SourceProblem:
+    """Describe a failed list or watch request."""
+    text = str(error).removesuffix(".")
+    return SourceProblem(f"{place}: {text[:1].lower()}{text[1:]}", _step(source, error))
+
+
+def _step(source: KubernetesSource, error: KubernetesError) -> str:
+    match error:
+        case KubernetesRefusal(status=403):
+            return _permission_step(source)
+        case KubernetesRefusal(status=401):
+            return (
+                "the API server rejects the token or client certificate, so renew it; dnslb "
+                "loads the new one without a restart"
+            )
+        case KubernetesRefusal(status=None) if not source.kubeconfig:
+            return _NO_SERVICE_ACCOUNT_STEP
+        case KubernetesRefusal(status=None):
+            return "fix the kubeconfig; dnslb reloads it without a restart"
+        case KubernetesRefusal(status=404) if source.resource == "gateways":
+            return "install the Gateway API's CRDs, version 1.0 or newer, in that cluster"
+        case KubernetesRefusal(status=400):
+            return "correct the source's URL in endpoints-from, and reload dnslb"
+        case KubernetesRefusal() | KubernetesInvalidResponse():
+            return (
+                "check that the configured URL points to the Kubernetes API server, not to "
+                "another service"
+            )
+        case KubernetesThrottled():
+            return "check the load on the API server"
+    return "check the API server, the network path to it, and TLS"
+
+
+def _permission_step(source: KubernetesSource) -> str:
+    resource = f"{source.resource}.{RESOURCES[source.resource].group}".removesuffix(".")
+    rule = f"--verb=list,watch --resource={resource}"
+    if source.name:
+        role = f"role dnslb-{source.resource}-{source.name} -n {source.namespace}"
+        rule += f" --resource-name={source.name}"
+        chart = f"add {source.namespace}/{source.name} to discovery.{source.resource}"
+    else:
+        role, chart = "clusterrole dnslb-nodes", "set discovery.nodes=true"
+    step = (
+        f"grant list and watch on {resource}: run `kubectl create {role} {rule}` and bind that "
+        "role to the user named in the error message"
+    )
+    return step if source.kubeconfig else f"{step}, or {chart} in the Helm chart's values"
+
+
+def listing_problem(
+    place: str, source: KubernetesSource, listing: Listing, objects: int
+) -> SourceProblem:
+    """Describe why a discovery source yields no endpoints, or skips some nodes or addresses.
+
+    ``objects`` is the number of Kubernetes objects that the source matched.
+    """
+    if listing.skipped:
+        first, more = listing.skipped[0], len(listing.skipped) - 1
+        text = f"{first} (and {plural(more, 'more warning')})" if more else first
+    elif not source.name:
+        text = "no node matches the selector" if source.selector else "the cluster has no nodes"
+    elif objects:
+        text = f"{describe_objects(source)} has no load balancer address in its status"
+    else:
+        text = f"{describe_objects(source)} does not exist"
+    step = f"run `{_kubectl_get(source)}` to check what Kubernetes reports"
+    if listing.skipped and not (source.name or source.publish or source.checks_external):
+        step = (
+            "change the source's selector to exclude nodes that have no external address. To "
+            "publish the internal addresses of all nodes instead, add publish=internal to the "
+            "source"
+        )
+    elif listing.skipped and source.name and not listing.rows:
+        step += ", and list the load balancer's own address in endpoints if the status lacks it"
+    return SourceProblem(f"{place}: {text}", step, "info" if listing.rows else "warning")
+
+
+def status_warnings(
+    source: KubernetesSource, listing: Listing, cnames: Sequence[str]
+) -> Iterator[SourceProblem]:
+    """Yield the doubts about the entries of a status. ``cnames`` use the source for a CNAME."""
+    addresses = [row.target.host for row in listing.rows if source.name and not row.name]
+    private = list(filter(is_private, addresses))
+    if 0 < len(private) < len(addresses):
+        yield SourceProblem(
+            f"{source.place}: the status has both public and private addresses, so DNS may list "
+            f"{join_limited(private, 3)}, which clients on the internet cannot reach",
+            "add publish=external or publish=internal to the source",
+        )
+    if cnames and (unnamed := [row.target.host for row in listing.rows if not row.target.name]):
+        yield SourceProblem(
+            f"{source.place}: {join_limited(unnamed, 3)} cannot be used for "
+            f"{join_limited(cnames, 3)}, because a CNAME needs a host name",
+            'to publish addresses, remove record = "CNAME"',
+            "warning" if len(unnamed) == len(listing.rows) else "info",
+        )
+
+
+def shared_address_warning(
+    place: str, nodes_by_place: Mapping[str, Mapping[str, CheckedNode]]
+) -> Iterator[SourceProblem]:
+    """Yield a warning if another source checks one of this source's addresses for another node."""
+    own = nodes_by_place[place]
+    for other, nodes in nodes_by_place.items():
+        if shared := sorted(host for host in own.keys() & nodes.keys() if own[host] != nodes[host]):
+            yield SourceProblem(
+                f"{place}: node {own[shared[0]].name} is checked at {shared[0]}, but so is another "
+                f"node, {nodes[shared[0]].name} of {other}, so a failure of one of them is missed",
+                "add check-address=external to the source whose internal network the agents are "
+                "not in",
+            )
+            return
+
+
+def resolution_step(source: KubernetesSource) -> str:
+    """Return the next step if the objects were read, but their addresses cannot be used."""
+    if not source.name:
+        return "select fewer nodes with the source's selector, and reload dnslb"
+    return (
+        f"run `{_kubectl_get(source)}` to see the host names in the status, then run `getent "
+        "ahosts NAME` on this machine to check that each name resolves"
+    )
+
+
+def _kubectl_get(source: KubernetesSource) -> str:
+    words = ["kubectl", "get", source.resource]
+    if source.name:
+        words += [source.name, "-n", source.namespace]
+    if source.selector:
+        words += ["-l", source.selector]
+    if source.kubeconfig:
+        words += ["--kubeconfig", source.kubeconfig]
+    if source.context:
+        words += ["--context", source.context]
+    return shlex.join([*words, "-o", "wide"])

@@ -1,0 +1,241 @@
+"""Decodes Nodes, Services, Ingresses and Gateways, and derives their endpoints. No I/O.
+
+Only the few fields that discovery uses are decoded. The bulk of a Node, such as its images and
+conditions, is skipped, so a node costs little memory and its heartbeats change nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from ipaddress import ip_address, ip_network
+from typing import NamedTuple
+
+import msgspec
+
+from dnslb.config.file_sd.targets import ListedTarget
+from dnslb.config.tables.kubernetes_source import KubernetesSource
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.balancers.site_names import to_site
+from dnslb.model.checks.monitor import to_address
+from dnslb.model.names import to_name
+
+_REMOVAL_TAINTS = frozenset(
+    {"ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted", "karpenter.sh/disruption"}
+)
+"""The taints with which autoscalers announce a node's removal. The last is Karpenter 0.x's."""
+_PRIVATE_NETWORKS = tuple(
+    map(ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7"))
+)
+
+
+class _Fields(msgspec.Struct, frozen=True, rename="camel"):
+    """The base of the decoded parts of an object; unknown fields are ignored."""
+
+
+class _Labels(_Fields, frozen=True):
+    zone: str = msgspec.field(default="", name="topology.kubernetes.io/zone")
+
+
+class Metadata(_Fields, frozen=True):
+    """The metadata of an object or of a list."""
+
+    name: str = ""
+    resource_version: str = ""
+    deletion_timestamp: str | None = None
+    labels: _Labels | None = None
+    next_page: str = msgspec.field(default="", name="continue")
+    """The token for the next page of a list; "" on the last page."""
+
+
+class _Taint(_Fields, frozen=True):
+    key: str = ""
+
+
+class _Spec(_Fields, frozen=True):
+    unschedulable: bool = False
+    taints: tuple[_Taint, ...] | None = None
+
+
+class _Address(_Fields, frozen=True):
+    """An entry of ``status.addresses``: a Node sets ``address``, and a Gateway sets ``value``."""
+
+    type: str = "IPAddress"
+    address: str = ""
+    value: str = ""
+
+
+class _IngressPoint(_Fields, frozen=True):
+    ip: str = ""
+    hostname: str = ""
+
+
+class _LoadBalancerStatus(_Fields, frozen=True):
+    ingress: tuple[_IngressPoint, ...] | None = None
+
+
+class _Status(_Fields, frozen=True):
+    addresses: tuple[_Address, ...] | None = None
+    load_balancer: _LoadBalancerStatus = _LoadBalancerStatus()
+
+
+class ApiObject(_Fields, frozen=True):
+    """The fields of a Node, Service, Ingress or Gateway that discovery reads."""
+
+    metadata: Metadata
+    spec: _Spec = _Spec()
+    status: _Status = _Status()
+
+
+class CheckedNode(NamedTuple):
+    """A node that is checked at an internal address, which another cluster may use too."""
+
+    host: str
+    name: str
+    external: tuple[str, ...]
+    """The node's external addresses. Names alone may be equal in two clusters."""
+
+
+class Listing(NamedTuple):
+    """The endpoints of one object, or of all objects of a source."""
+
+    rows: tuple[ListedTarget, ...] = ()
+    skipped: tuple[str, ...] = ()
+    """The reason for each node or status entry that yields no endpoint."""
+    nodes: tuple[CheckedNode, ...] = ()
+
+
+def is_private(address: str) -> bool:
+    """Return whether an address is in a range that clients on the internet cannot reach."""
+    return any(ip_address(address) in network for network in _PRIVATE_NETWORKS)
+
+
+def is_published(source: KubernetesSource, address: str) -> bool:
+    """Return whether the source's ``publish`` admits an address in an object's status."""
+    return not source.publish or is_private(address) == (source.publish == "internal")
+
+
+def listing_of(source: KubernetesSource, found: ApiObject) -> Listing:
+    """Return the endpoints of one object."""
+    if source.resource == "nodes":
+        return _node_listing(source, found)
+    rows, skipped = [], []
+    for ip, hostname, text in _status_entries(source, found.status):
+        address, name = _usable_address(ip), _usable_name(hostname)
+        if address and not is_published(source, address):
+            skipped.append(f"the address {address} is skipped, because of publish={source.publish}")
+        elif address or name:
+            # The final dot keeps a pod's search domains from being tried first.
+            to_resolve = "" if address else f"{name}."
+            rows.append(ListedTarget(to_resolve, Target(address, name=name, site=source.site)))
+        else:
+            skipped.append(
+                f"the status entry {text[:80]!r} is skipped, because it is neither a usable IP "
+                "address nor a host name"
+            )
+    return Listing(tuple(rows), tuple(skipped))
+
+
+def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = ()) -> Listing:
+    """Return the endpoints of all objects, ordered by object name.
+
+    A host name in ``own_names`` is left out: it resolves to what dnslb has published, so a
+    withdrawn address would never be discovered again.
+
+    A cordoned node is left out if an uncordoned node has the same published address: the address
+    has moved to that node, and must not be drained or checked at the old one.
+    """
+    listings = [by_name[name] for name in sorted(by_name)]
+    rows = [row for listing in listings for row in listing.rows]
+    own = [row for row in rows if row.name and row.target.name in own_names]
+    rows = [row for row in rows if row not in own]
+    skipped = [
+        f"the host name {row.target.name} is skipped, because dnslb publishes that name from this "
+        "source"
+        for row in own
+    ]
+    active = {row.target.address or row.target.host for row in rows if not row.target.cordoned_node}
+    return Listing(
+        tuple(
+            row
+            for row in rows
+            if not (row.target.cordoned_node and (row.target.address or row.target.host) in active)
+        ),
+        (*skipped, *(warning for listing in listings for warning in listing.skipped)),
+        tuple(node for listing in listings for node in listing.nodes),
+    )
+
+
+def _node_listing(source: KubernetesSource, node: ApiObject) -> Listing:
+    """Return a node's endpoints: one for each IP version of its published addresses."""
+    name, addresses = node.metadata.name, node.status.addresses or ()
+    internal = _first_of_each_version(addresses, "InternalIP")
+    external = _first_of_each_version(addresses, "ExternalIP")
+    published = internal if source.publish == "internal" else external
+    if not published or (source.checks_external and not external):
+        kind = "InternalIP" if source.publish and not internal else "ExternalIP"
+        return Listing(skipped=(f"node {name} is skipped, because it has no {kind} address",))
+    checked = external if source.checks_external else internal
+    site = source.site
+    if not site and node.metadata.labels is not None:
+        # Any non-empty label value is a valid site name.
+        with suppress(InvalidValue):
+            site = to_site(node.metadata.labels.zone)
+    rows = []
+    for rtype, address in published.items():
+        host = checked.get(rtype) or next(iter(checked.values()), address)
+        target = Target(host, address="" if host == address else address, site=site)
+        rows.append(ListedTarget("", target.cordoned(name) if _is_cordoned(node) else target))
+    hosts = dict.fromkeys(
+        row.target.host for row in rows if row.target.host not in external.values()
+    )
+    nodes = tuple(CheckedNode(host, name, tuple(external.values())) for host in hosts)
+    return Listing(tuple(rows), nodes=nodes)
+
+
+def _is_cordoned(node: ApiObject) -> bool:
+    """Return whether a node is cordoned, or is about to be removed without a cordon."""
+    is_tainted = any(taint.key in _REMOVAL_TAINTS for taint in node.spec.taints or ())
+    return node.spec.unschedulable or is_tainted or node.metadata.deletion_timestamp is not None
+
+
+def _first_of_each_version(addresses: Iterable[_Address], kind: str) -> dict[str, str]:
+    """Return a node's first valid address of this kind for each record type.
+
+    Later addresses belong to secondary network interfaces.
+    """
+    first: dict[str, str] = {}
+    for one in addresses:
+        if one.type == kind and (address := _usable_address(one.address)):
+            first.setdefault(rtype_of(address), address)
+    return first
+
+
+def _status_entries(source: KubernetesSource, status: _Status) -> Iterator[tuple[str, str, str]]:
+    """Yield the IP address, host name and text of each status entry; each may be ""."""
+    if source.resource != "gateways":
+        for point in status.load_balancer.ingress or ():
+            yield point.ip, point.hostname, point.ip or point.hostname
+        return
+    for one in status.addresses or ():
+        by_type = {one.type: one.value}
+        yield by_type.get("IPAddress", ""), by_type.get("Hostname", ""), one.value
+
+
+def _usable_name(text: str) -> str:
+    """Return a host name in canonical form; "" if it is invalid or a wildcard."""
+    try:
+        return "" if text.startswith("*") else to_name(text)
+    except InvalidValue:
+        return ""
+
+
+def _usable_address(text: str) -> str:
+    """Return an IP address in canonical form; "" if it is invalid or unspecified."""
+    try:
+        address = to_address(text)
+    except InvalidValue:
+        return ""
+    return "" if address in ("0.0.0.0", "::") else address

@@ -1,0 +1,306 @@
+"""Follows the objects of one Kubernetes discovery source, with one list and one watch.
+
+A paged list replaces the known objects only once it is complete. The watch then applies each
+change, and resumes from its last version when it ends or breaks. If that version has expired (410),
+or a request fails, the objects are listed again. As in client-go, a throttled request is repeated,
+and only a watch that lasts resets the backoff. The last complete listing stays available.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
+
+import trio
+
+from dnslb.config.tables.kubernetes_source import K8S_FEATURE, KubernetesSource
+from dnslb.daemon.endpoints.kubernetes_discovery import advice
+from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
+from dnslb.daemon.endpoints.kubernetes_discovery.objects import (
+    ApiObject,
+    CheckedNode,
+    Listing,
+    listing_of,
+    merge_listings,
+)
+from dnslb.daemon.endpoints.kubernetes_discovery.requests import (
+    Page,
+    SourceRequest,
+    VersionExpired,
+    is_transient,
+)
+from dnslb.errors import (
+    KubernetesError,
+    KubernetesInvalidResponse,
+    KubernetesTemporary,
+    KubernetesThrottled,
+)
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.names import plain_name
+from dnslb.net.backoff import Backoff
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
+from dnslb.net.kubernetes.session import (
+    HEALTHY_WATCH_S_MIN,
+    ApiSession,
+    WatchStream,
+    require_package,
+)
+from dnslb.net.kubernetes.threads import CALL_S_MAX
+from dnslb.net.watchable import Watchable
+
+if TYPE_CHECKING:
+    from dnslb.net.kubernetes.connection import ApiServerConnection
+
+log = logging.getLogger("dnslb.daemon.discovery")
+
+RETRY = Backoff(first_s=0.25, max_s=15.0)
+_RETRY_AFTER_S_MAX = 60.0
+_REQUEST_S_MAX = 2 * CALL_S_MAX
+"""The time limit of a request, including a credential plugin."""
+_READ_ONCE_S_MAX = 60.0
+_REPEATS_MAX = 10
+"""How often a throttled request is repeated before the list starts again."""
+_QUIET_REPEATS_MAX = 2
+"""How often it is repeated before an alert is raised."""
+_PAGES_MAX = 1000
+_SHORT_WATCHES_MAX = 3
+"""The number of consecutive watches that may end early before an alert is raised."""
+T = TypeVar("T")
+
+
+class SourceWatch:
+    """The current endpoints of one Kubernetes discovery source, kept up to date by `run`."""
+
+    def __init__(self, source: KubernetesSource, kubeconfigs: KubeconfigChoice) -> None:
+        self.source = source
+        self._kubeconfigs = kubeconfigs
+        self._session = ApiSession(self._connect)
+        # The source with the kubeconfig and the context that are in use, for messages.
+        self.effective = source
+        # The names that use this source, and those of them that are CNAMEs.
+        self.own_names: frozenset[str] = frozenset()
+        self._cnames: list[str] = []
+        self._nodes: dict[str, CheckedNode] = {}
+        # Set whenever `listing` or `problem` may have changed, but not for other object changes.
+        self.changes: Watchable[None] = Watchable(None)
+        # The endpoints of each object, by name; None until the first complete list.
+        self._objects: dict[str, Listing] | None = None
+        self._merged: Listing | None = None
+        self._failure: SourceProblem | None = None
+        # The number of attempts since a watch last stayed open; 0 while one does.
+        self._attempts = 1
+        self._short_watches = 0
+
+    def set_users(self, lbs: Iterable[LoadBalancer]) -> None:
+        """Tell the watch which of the configured load balancers use its source."""
+        users = [lb for lb in lbs if self.source.place in lb.places]
+        self.own_names = frozenset(plain_name(lb.name) for lb in users)
+        self._cnames = [lb.name for lb in users if lb.policy.is_cname]
+        self._note_change()
+
+    @property
+    def listing(self) -> Listing:
+        """The endpoints as last known; empty before the first complete list."""
+        if self._merged is None:
+            self._merged = merge_listings(self._objects or {}, self.own_names)
+        return self._merged
+
+    @property
+    def nodes(self) -> Mapping[str, CheckedNode]:
+        """The nodes, by the internal address at which they are checked."""
+        self._nodes = self._nodes or {node.host: node for node in self.listing.nodes}
+        return self._nodes
+
+    @property
+    def problem(self) -> SourceProblem | None:
+        """Why `listing` is empty or may be outdated; None if it is usable or still awaited."""
+        if self._failure is None and self._objects is not None and not self.listing.rows:
+            return advice.listing_problem(
+                self.source.place, self.effective, self.listing, len(self._objects)
+            )
+        return self._failure
+
+    def warnings(self, watches: Mapping[str, SourceWatch]) -> list[SourceProblem]:
+        """Return the warnings and then the notices of a source that works, given all sources."""
+        found = list(advice.status_warnings(self.source, self.listing, self._cnames))
+        if self.nodes:
+            nodes = {place: watch.nodes for place, watch in watches.items()}
+            found += advice.shared_address_warning(self.source.place, nodes)
+        if self.listing.skipped:
+            found.append(advice.listing_problem(self.source.place, self.effective, self.listing, 0))
+        return sorted(found, key=lambda one: one.severity == "info")
+
+    async def run(self) -> None:
+        """List and watch the objects until cancelled."""
+        version = ""
+        try:
+            while True:
+                wait_s = 0.0
+                try:
+                    version = await self._watch(version or await self._list())
+                except KubernetesError as error:
+                    version, wait_s = "", _retry_after_s(error)
+                    self._fail(error)
+                    # The kubeconfig may have a new server or CA by the next attempt.
+                    self._session.disconnect()
+                if self._attempts:
+                    wait_s = max(wait_s, RETRY.delay_s(self._attempts, random.random()))
+                await trio.sleep(wait_s)
+                self._attempts += 1
+        finally:
+            self._session.disconnect()
+
+    async def read_once(self) -> None:
+        """List the objects and test the permission to watch them, for ``dnslb check``."""
+        try:
+            with trio.move_on_after(_READ_ONCE_S_MAX):
+                (await self._open_watch(await self._list())).close()
+                self._set_failure(None)
+                return
+            self._fail(KubernetesTemporary(f"Listing timed out after {_READ_ONCE_S_MAX:g} s."))
+        except KubernetesError as error:
+            self._fail(error)
+        finally:
+            self._session.disconnect()
+
+    def _connect(self) -> ApiServerConnection:
+        """Load the client configuration. Runs in a thread."""
+        require_package(K8S_FEATURE)
+        from dnslb.net.kubernetes.connection import ApiServerConnection  # noqa: PLC0415 - lazy
+
+        path, context = self._kubeconfigs.choose(self.source.kubeconfig, self.source.context)
+        self.effective = self.source._replace(kubeconfig=str(path or ""), context=context)
+        # The advice for a missing service account is the alert's next step, not part of the error.
+        return ApiServerConnection(path, outside_pod="", context=context)
+
+    async def _list(self) -> str:
+        """Replace the known objects with a complete list, and return its resource version."""
+        objects: dict[str, Listing] = {}
+        call = SourceRequest("list", self.source)
+        for _ in range(_PAGES_MAX):
+            page = await self._send(call, partial(self._read_page, call))
+            objects |= {one.metadata.name: listing_of(self.source, one) for one in page.items or ()}
+            if not page.metadata.next_page:
+                if self._objects is None and (used := self.effective).context:
+                    log.info(
+                        "%s uses the context %r of %s",
+                        self.source.place,
+                        used.context,
+                        used.kubeconfig,
+                    )
+                if objects != self._objects:
+                    self._objects = objects
+                    self._note_change()
+                return page.metadata.resource_version
+            call = SourceRequest("list", self.source, page.metadata.next_page)
+        raise KubernetesInvalidResponse(
+            f"The response to the {call} has more than {_PAGES_MAX} pages."
+        )
+
+    async def _read_page(self, call: SourceRequest) -> Page:
+        return call.decode_page(await self._session.request(call))
+
+    async def _open_watch(self, version: str) -> WatchStream:
+        call = SourceRequest("watch", self.source)
+        return await self._send(call, partial(self._session.open_watch, call, version))
+
+    async def _send(self, call: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
+        """Send a request, and repeat it while the API server throttles it."""
+        for repeats in range(_REPEATS_MAX):
+            try:
+                return await _in_time(call, send)
+            except KubernetesThrottled as error:
+                if repeats >= _QUIET_REPEATS_MAX:
+                    self._fail(error)
+                await trio.sleep(
+                    max(_retry_after_s(error), RETRY.delay_s(repeats + 1, random.random()))
+                )
+        return await _in_time(call, send)
+
+    async def _watch(self, version: str) -> str:
+        """Apply the events of one watch; return the version to resume from, or "" to list again."""
+        try:
+            stream = await self._open_watch(version)
+        except VersionExpired:
+            return ""
+        if self._short_watches < _SHORT_WATCHES_MAX:
+            self._set_failure(None)
+        self._short_watches += 1
+        failure = None
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._note_lasting_watch)
+            try:
+                version = await self._apply_events(stream, version)
+            except KubernetesError as error:
+                failure, version = error, ""
+            finally:
+                stream.close()
+            nursery.cancel_scope.cancel()
+        # After a transient error, list again. If the API server is really unavailable, that request
+        # fails too and raises the alert.
+        if failure is not None and not is_transient(failure):
+            raise failure
+        if self._short_watches >= _SHORT_WATCHES_MAX:
+            call = SourceRequest("watch", self.source)
+            raise KubernetesTemporary(
+                f"Endpoint changes are detected late, because the {call} "
+                "keeps being closed within seconds."
+            )
+        return version
+
+    async def _apply_events(self, stream: WatchStream, version: str) -> str:
+        """Apply events until the stream ends or breaks, and return the last version."""
+        call = SourceRequest("watch", self.source)
+        while True:
+            try:
+                line = await stream.next_line()
+            except KubernetesTemporary:
+                return version  # Only the connection was lost.
+            if line is None:
+                return version
+            event, found = call.decode_event(line)
+            self._apply(event, found)
+            version = found.metadata.resource_version
+
+    async def _note_lasting_watch(self) -> None:
+        await trio.sleep(HEALTHY_WATCH_S_MIN)
+        self._attempts = self._short_watches = 0
+        self._set_failure(None)
+
+    def _apply(self, event: str, found: ApiObject) -> None:
+        assert self._objects is not None
+        name = found.metadata.name
+        if event == "DELETED":
+            self._objects.pop(name, None)
+            self._note_change()
+        elif event != "BOOKMARK":
+            listing = listing_of(self.source, found)
+            if listing != self._objects.get(name):
+                self._objects[name] = listing
+                self._note_change()
+
+    def _note_change(self) -> None:
+        self._merged, self._nodes = None, {}
+        self.changes.set(None)
+
+    def _fail(self, error: KubernetesError) -> None:
+        self._set_failure(advice.request_problem(self.source.place, self.effective, error))
+
+    def _set_failure(self, failure: SourceProblem | None) -> None:
+        if failure != self._failure:
+            self._failure = failure
+            self.changes.set(None)
+
+
+def _retry_after_s(error: KubernetesError) -> float:
+    wait_s = error.retry_after_s if isinstance(error, KubernetesThrottled) else None
+    return min(wait_s or 0.0, _RETRY_AFTER_S_MAX)
+
+
+async def _in_time(call: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
+    with trio.move_on_after(_REQUEST_S_MAX):
+        return await send()
+    raise KubernetesTemporary(f"The {call} timed out after {_REQUEST_S_MAX:g} s.")

@@ -1,0 +1,180 @@
+"""Writes the monitor list to the store that agents read, and restores it if it is overwritten.
+
+Only the leader writes it, through the same write gate as DNS, with no wait between the gate's check
+and the first byte (`safety.md` 3.6). If another program keeps replacing the list, rewrites back
+off, because every change makes all agents restart their checks.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+from collections import deque
+from collections.abc import Callable
+
+import trio
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.daemon.publish.zone_worker import WriteGate
+from dnslb.decide.events_and_actions import PublishMonitorList
+from dnslb.errors import SourceError
+from dnslb.model.election.lease import FencingToken
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
+from dnslb.ports import Alerts, MonitorListStore, PreparedMonitorListWrite
+
+# Keep this logger name, although it differs from the module path: JSON logs show it.
+log = logging.getLogger("dnslb.daemon.monitor_list")
+
+PREPARE_S_MAX = 10.0
+SEND_S_MAX = 5.0
+CALM_S = 600.0
+"""If the monitor list has to be rewritten `RIVAL_WRITES` times within this many seconds, another
+program is assumed to be overwriting it.
+"""
+RIVAL_WRITES = 3
+WRITES_KEPT = 32
+FAILED, CONTESTED = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED
+_PAUSE_S = 0.5
+"""The pause after each attempt to write the monitor list, even if the list was already correct or
+this instance was not allowed to write.
+"""
+_FAILURE_BACKOFF = Backoff(first_s=0.5, max_s=30.0, jitter=0.5)
+_CONFLICT_BACKOFF = Backoff(first_s=5.0, max_s=300.0, jitter=0.5)
+
+
+class MonitorListWorker:
+    """A background task that keeps the stored monitor list up to date.
+
+    ``observe_s`` receives the duration of each write; ``on_error`` is called for each failed one.
+    """
+
+    def __init__(
+        self,
+        store: MonitorListStore,
+        gate: WriteGate,
+        clock: Clock,
+        alerts: Alerts,
+        *,
+        observe_s: Callable[[float], None] = lambda seconds: None,
+        on_error: Callable[[], None] = lambda: None,
+        jitter: Callable[[], float] = random.random,
+    ) -> None:
+        self._store = store
+        self._gate = gate
+        self._clock = clock
+        self._alerts = alerts
+        self._observe_s = observe_s
+        self._on_error = on_error
+        self._jitter = jitter
+        self._desired: PublishMonitorList | None = None
+        self._changed = trio.Event()
+        self._scope: trio.CancelScope | None = None
+        self._writes: deque[float] = deque(maxlen=WRITES_KEPT)
+
+    def keep_nowait(self, wanted: PublishMonitorList) -> None:
+        """Set the monitor list to keep in the store, and cancel any write of an older list.
+
+        If ``wanted`` has no fencing token, nothing is written until the next call.
+        """
+        self._desired = wanted
+        self._changed.set()
+        if self._scope is not None:
+            self._scope.cancel()
+
+    async def run(self) -> None:
+        """Maintain the monitor list until cancelled."""
+        while True:
+            self._changed = trio.Event()
+            wanted = self._desired
+            if wanted is not None and wanted.token is not None:
+                with trio.CancelScope() as self._scope:
+                    await self._keep(wanted, wanted.token)
+                self._scope = None
+            else:
+                self._alerts.clear(FAILED)
+                self._alerts.clear(CONTESTED)
+                await self._changed.wait()
+
+    async def _keep(self, wanted: PublishMonitorList, token: FencingToken) -> None:
+        failures = 0
+        self._writes.clear()
+        while True:
+            if not failures:
+                await self._wait_differs(wanted)
+            await trio.sleep(self._pause_s())
+            try:
+                if await self._write(wanted, token):
+                    self._count_write()
+            except SourceError as error:
+                failures += 1
+                self._report_failure(error)
+                await trio.sleep(_FAILURE_BACKOFF.delay_s(failures, self._jitter()))
+            else:
+                failures = 0
+                self._alerts.clear(FAILED)
+                await trio.sleep(_PAUSE_S)
+
+    async def _wait_differs(self, wanted: PublishMonitorList) -> None:
+        if self._writes:
+            with trio.move_on_after(CALM_S):
+                await self._store.wait_differs(wanted.monitors)
+                return
+            self._writes.clear()
+            self._alerts.clear(CONTESTED)
+        await self._store.wait_differs(wanted.monitors)
+
+    async def _write(self, wanted: PublishMonitorList, token: FencingToken) -> bool:
+        """Write the monitor list if it differs from the stored list and this instance may write;
+        return whether it was written.
+        """
+        if self._gate.refuses_token(token) is not None:
+            return False
+        prepared: PreparedMonitorListWrite | None = None
+        with trio.move_on_after(PREPARE_S_MAX) as scope:
+            prepared = await self._store.prepare(wanted.monitors)
+        if scope.cancelled_caught:
+            raise SourceError(
+                f"reading the current list from etcd took longer than {PREPARE_S_MAX:g} s"
+            )
+        if prepared is None or self._gate.refuses_token(token) is not None:
+            return False
+        began_mono = self._clock.now().mono
+        with self._gate.write_scope(token, SEND_S_MAX):
+            await prepared.send()
+            self._observe_s(self._clock.now().mono - began_mono)
+            log.info("the agents' list of health checks was written to etcd")
+            return True
+        raise SourceError("the write was interrupted, so etcd may or may not have the new list")
+
+    # --------------------------------------------------------------------------------- a rival
+
+    def _count_write(self) -> None:
+        now_mono = self._clock.now().mono
+        self._writes.append(now_mono)
+        while self._writes[0] < now_mono - CALM_S:
+            self._writes.popleft()
+        if len(self._writes) >= RIVAL_WRITES:
+            sentence = (
+                "another program keeps overwriting the agents' list of health checks in etcd, "
+                "so agents may check the wrong endpoints; dnslb restores the list within "
+                f"{_CONFLICT_BACKOFF.max_s / 60:g} minutes each time"
+            )
+            step = (
+                "find and stop the other writer, such as a second dnslb installation or the Go "
+                "version of dnslb"
+            )
+            self._alerts.put("warning", CONTESTED, "monitors", sentence, step)
+
+    def _pause_s(self) -> float:
+        rival = len(self._writes) - RIVAL_WRITES + 1
+        return _CONFLICT_BACKOFF.delay_s(rival, self._jitter()) if rival > 0 else 0.0
+
+    def _report_failure(self, error: SourceError) -> None:
+        self._on_error()
+        sentence = (
+            "the list of health checks cannot be written to etcd, so agents keep their current "
+            f"list: {error}"
+        )
+        step = "fix the reported etcd error; dnslb keeps retrying"
+        self._alerts.put("warning", FAILED, "monitors", sentence, step)

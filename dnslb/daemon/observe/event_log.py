@@ -1,0 +1,68 @@
+"""Keeps the recent events that `dnslbctl events` shows, and writes each to the log."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+
+import trio
+
+from dnslb.api.legacy_text import change_in_past_tense
+from dnslb.daemon.alerting.log import REPLACED_EVENTS
+from dnslb.model.views.status import LogEntry
+
+ENTRIES_MAX = 1000
+_EVENT_LEVELS = {
+    **dict.fromkeys(REPLACED_EVENTS, logging.DEBUG),
+    # These are logged as warnings because no alert reports each of them. Event kinds that are not
+    # listed here are logged as info.
+    "notice": logging.WARNING,
+    "stall": logging.WARNING,
+    "write-failed": logging.WARNING,
+}
+
+log = logging.getLogger("dnslb.events")
+
+
+class EventLog:
+    """An in-memory buffer of recent events for operators. Each event is also written to the log.
+
+    The buffer is lost on restart. Implements `dnslb.ports.Watched`; the revision counts all entries
+    ever appended, so that a reader can tell how many it missed.
+    """
+
+    def __init__(self, entries_max: int = ENTRIES_MAX) -> None:
+        self._entries: deque[LogEntry] = deque(maxlen=entries_max)
+        self._shown: tuple[LogEntry, ...] | None = ()
+        self._written = 0
+        self._changed = trio.Event()
+
+    @property
+    def value(self) -> tuple[LogEntry, ...]:
+        """The buffered events, oldest first."""
+        if self._shown is None:
+            self._shown = tuple(self._entries)
+        return self._shown
+
+    @property
+    def revision(self) -> int:
+        return self._written
+
+    def append(self, entry: LogEntry) -> None:
+        self._entries.append(entry)
+        self._shown = None
+        self._written += 1
+        changed, self._changed = self._changed, trio.Event()
+        changed.set()
+        level = _EVENT_LEVELS.get(entry.kind, logging.INFO)
+        fields = {"event": entry.kind, **entry.fields}
+        is_change = entry.kind in ("applied", "elsewhere")
+        text = change_in_past_tense(entry.message) if is_change else entry.message
+        log.log(level, "%s", text, extra={"fields": fields})
+
+    async def wait_changed(self, revision: int) -> tuple[LogEntry, ...]:
+        """Wait until the revision differs from ``revision``, then return the buffered events."""
+        await trio.lowlevel.checkpoint()
+        while self._written == revision:
+            await self._changed.wait()
+        return self.value

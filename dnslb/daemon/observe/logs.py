@@ -1,0 +1,188 @@
+"""Sets up the daemon's log on standard error.
+
+The log is plain text or one JSON object per line. A record can carry structured fields:
+``log.info("...", extra={"fields": {"zone": zone}})``.
+
+Each record is one line regardless of its content, and known secrets are always masked. Under
+systemd's journal, each line carries its level and no timestamp.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import sys
+from collections import deque
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+from typing import TextIO
+
+from dnslb.api.text import JOINERS
+from dnslb.config.syntax.value_parsing import HIDDEN, Secret
+from dnslb.net.system.file_io_timeouts import SecretFile
+from dnslb.net.system.journald import JournaldFormatter, is_journald_stream
+
+LINE_LENGTH_MAX = 16_384
+# Secrets shorter than this are not masked in logs, because that would also mask ordinary words. The
+# `Secret` type still keeps them out of messages.
+MASKED_LENGTH_MIN = 6
+# The logger for --dump-http, which writes redacted requests and responses. The HTTP libraries' own
+# logs (`_NOISY_LOGGERS`) are not used, because they show headers and full URLs, including
+# credentials.
+_exchanges = logging.getLogger("dnslb.http")
+_LIKE_FIELD = re.compile(r'\A"|(?:\A|\s)[\w.-]+=')
+_UNSAFE = re.compile(r'[\s="]|\A\Z')
+_NOISY_LOGGERS = ("httpx", "httpcore", "h11", "asyncio")
+
+
+def set_up_logging(
+    *,
+    debug: bool = False,
+    as_json: bool = False,
+    secrets: Iterable[Secret] = (),
+    stream: TextIO | None = None,
+) -> None:
+    """Send all log records to ``stream`` (default: standard error).
+
+    May be called again on reload.
+    """
+    handler = logging.StreamHandler(stream or sys.stderr)
+    in_journal = is_journald_stream(handler.stream)
+    formatter = (
+        _DaemonJsonFormatter(secrets) if as_json else _LineFormatter(secrets, not in_journal)
+    )
+    handler.setFormatter(JournaldFormatter(formatter) if in_journal else formatter)
+    root = logging.getLogger()
+    root.handlers[:] = [handler]
+    root.setLevel(logging.WARNING)
+    logging.getLogger("dnslb").setLevel(logging.DEBUG if debug else logging.INFO)
+    for name in _NOISY_LOGGERS:
+        logging.getLogger(name).setLevel(logging.WARNING)
+    # Do not print a traceback for every record when the log's reader has gone away.
+    logging.raiseExceptions = False
+    # Source locations, threads and processes are never shown, and collecting them takes longer than
+    # writing the line.
+    logging._srcfile = None  # The logging HOWTO recommends setting this private attribute.
+    logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
+
+
+def log_exchange(text: str) -> None:
+    """Log an HTTP request or response for --dump-http, one record per line."""
+    for line in text.splitlines():
+        _exchanges.info("%s", line)
+
+
+_hidden_since: deque[str] = deque(maxlen=32)
+"""Secrets to mask that were reread from their files after logging was set up."""
+
+
+def mask_secret(secret: str) -> None:
+    """Mask a newly loaded secret in all further log output."""
+    if len(secret) >= MASKED_LENGTH_MIN and secret not in _hidden_since:
+        _hidden_since.append(secret)
+
+
+def file_of(secret: Secret | None) -> SecretFile | None:
+    """Return the file that a secret came from, if any.
+
+    Values reread from it are masked in the log.
+    """
+    if secret is None or secret.file is None:
+        return None
+
+    def renew() -> bool:
+        if not secret.refresh_in_place():
+            return False
+        mask_secret(secret.reveal())
+        return True
+
+    return SecretFile(secret.file, renew)
+
+
+class _Formatter(logging.Formatter):
+    """The base of both log formats: masks secrets and keeps each value on one line."""
+
+    def __init__(self, secrets: Iterable[Secret]) -> None:
+        super().__init__()
+        texts = {secret.reveal() for secret in secrets}
+        long_enough = (text for text in texts if len(text) >= MASKED_LENGTH_MIN)
+        # Mask the longest secret first, since one may contain another.
+        self._secrets_to_mask = sorted(long_enough, key=len, reverse=True)
+
+    def _clean(self, value: object) -> str:
+        """Return ``value`` as a single line of limited length, with secrets masked."""
+        text = str(value)
+        for secret in (*self._secrets_to_mask, *_hidden_since):
+            text = text.replace(secret, HIDDEN)
+        if not text.isprintable():
+            text = "".join(
+                c if c.isprintable() or c in JOINERS else f"\\x{ord(c):02x}" for c in text
+            )
+        return text if len(text) <= LINE_LENGTH_MAX else text[: LINE_LENGTH_MAX - 3] + "..."
+
+    def _fields(self, record: logging.LogRecord) -> dict[str, object]:
+        found = getattr(record, "fields", None)
+        if not isinstance(found, Mapping):
+            return {}
+        plain = (bool, int, float, type(None))
+        return {
+            self._clean(key): value if isinstance(value, plain) else self._clean(value)
+            for key, value in found.items()
+        }
+
+    def _traceback(self, record: logging.LogRecord) -> list[str]:
+        if not record.exc_info:
+            return []
+        return [self._clean(line) for line in self.formatException(record.exc_info).splitlines()]
+
+
+class _LineFormatter(_Formatter):
+    """Formats a record as text: ``2026-01-31T12:00:00.000Z warning the message key=value``.
+
+    Text that could be mistaken for one or more fields is quoted. The timestamp is only included if
+    ``dated`` is set.
+    """
+
+    def __init__(self, secrets: Iterable[Secret], dated: bool) -> None:
+        super().__init__(secrets)
+        self._dated = dated
+
+    def format(self, record: logging.LogRecord) -> str:
+        sentence = self._clean(record.getMessage())
+        if _LIKE_FIELD.search(sentence):
+            sentence = _quoted(sentence)
+        fields = "".join(f" {key}={_shown(v)}" for key, v in self._fields(record).items())
+        at = f"{_at(record)} " if self._dated else ""
+        first = f"{at}{record.levelname.lower()} {sentence}{fields}"
+        return "\n    ".join([first, *self._traceback(record)])
+
+
+def _shown(value: object) -> object:
+    return _quoted(value) if isinstance(value, str) and _UNSAFE.search(value) else value
+
+
+def _quoted(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False)
+
+
+class _DaemonJsonFormatter(_Formatter):
+    """Formats a record as one line of JSON, with the Go programs' keys plus ``logger``."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        entry: dict[str, object] = {
+            "time": _at(record),
+            "level": record.levelname.lower(),
+            "msg": self._clean(record.getMessage()),
+            "logger": record.name,
+        }
+        if fields := self._fields(record):
+            entry["fields"] = fields
+        if traceback := self._traceback(record):
+            entry["traceback"] = traceback
+        return json.dumps(entry, ensure_ascii=False, default=str)
+
+
+def _at(record: logging.LogRecord) -> str:
+    at = datetime.fromtimestamp(record.created, UTC)
+    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -1,0 +1,51 @@
+"""Records the daemon's latency and endpoint metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from dnslb.control.metrics.families import Counters
+from dnslb.decide.events_and_actions import Event, LoopStalled, PublicationChecked, WriteEnded
+from dnslb.model.dns.records import WriteReceipt
+from dnslb.model.views.status import (
+    ChangeView,
+    Status,
+)
+
+
+class MetricsObserver:
+    """Updates the daemon's latency and endpoint metrics from controller events and statuses."""
+
+    def __init__(self, counters: Counters) -> None:
+        self._counters = counters
+        self._changes: tuple[ChangeView, ...] = ()
+        self._applied: set[tuple[str, float]] = set()
+
+    def record_event(self, event: Event) -> None:
+        match event:
+            case WriteEnded(outcome) if isinstance(outcome.result, WriteReceipt):
+                self._counters.dns_sync_ms.observe(outcome.took_s * 1000)
+            case PublicationChecked(sighting):
+                for expected, took_s in sighting.seen:
+                    if expected.plan_id is not None:
+                        self._counters.applied_to_published_s.observe(took_s)
+            case LoopStalled(stalled_s):
+                self._counters.count_stall(stalled_s)
+
+    def record_status(self, status: Status) -> None:
+        applied = [] if status.changes is self._changes else [*self._newly_applied(status.changes)]
+        for change in applied:
+            if change.decided_to_applied_s is not None:
+                self._counters.decided_to_applied_s.observe(change.decided_to_applied_s)
+        self._counters.endpoints.put(status.loadbalancers, applied, status.at.mono)
+
+    def _newly_applied(self, changes: tuple[ChangeView, ...]) -> Iterator[ChangeView]:
+        """Yield the DNS changes that have been applied since the previous status."""
+        self._changes = changes
+        before, self._applied = self._applied, set[tuple[str, float]]()
+        for change in changes:
+            if change.applied_wall is not None:
+                key = change.id, change.applied_wall
+                self._applied.add(key)
+                if key not in before:
+                    yield change

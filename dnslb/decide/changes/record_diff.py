@@ -1,0 +1,271 @@
+"""Compares desired addresses with a zone's records, and determines who owns the records.
+
+The planner decides whether a change may be written now.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Literal, NamedTuple
+
+from dnslb.api import legacy_text
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.status import explanations
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.cname import CNAME
+from dnslb.model.dns.records import Cause, Change, RRset, RRsetKey
+from dnslb.model.state.stored_state import EARLIER_MAX, OwnedRRset
+
+Ownership = Literal["ours", "new", "foreign", "drifted"]
+"""The ownership of an RRset (`safety.md` 3.3).
+
+- "ours": it is as dnslb left it, or as desired.
+- "new": it does not exist.
+- "foreign": it exists, is not known to be ours, and differs from the desired state.
+- "drifted": it was ours, and was changed externally.
+"""
+
+
+def classify_ownership(
+    existing: RRset | None, wanted: Sequence[str], ttl: int, owned: OwnedRRset | None
+) -> Ownership:
+    """Classify an RRset's ownership by comparing it with what dnslb last wrote or intended."""
+    values = existing.values if existing else ()
+    if owned is None:
+        if existing is None:
+            return "new"
+        return "ours" if values == tuple(wanted) and existing.ttl == ttl else "foreign"
+    if matches_our_write(existing, owned) and (
+        existing is None or existing.ttl in (owned.ttl, ttl)
+    ):
+        return "ours"
+    if matches_our_write(existing, owned) and values != owned.values:
+        # These addresses come from a write that dnslb started but whose result it never stored.
+        # Accept any TTL, because we do not know which TTL the provider set in that write.
+        return "ours"
+    if values == tuple(wanted) and (existing is None or existing.ttl == ttl):
+        return "ours"
+    return "drifted"
+
+
+def matches_our_write(existing: RRset | None, owned: OwnedRRset | None) -> bool:
+    """Return whether the addresses in DNS are ones that dnslb last wrote or intended to write."""
+    values = existing.values if existing else ()
+    return owned is not None and values in owned.possible_values
+
+
+def earlier_possible_values(
+    intended: tuple[str, ...] | None, values: tuple[str, ...], known: OwnedRRset
+) -> tuple[tuple[str, ...], ...]:
+    """Return the address sets that earlier, unconfirmed writes may leave in DNS, newest first.
+
+    ``values`` and ``intended`` are excluded. The next leader must recognize each set as ours.
+    """
+    before = () if known.intended is None else (known.intended,)
+    listed = dict.fromkeys((*before, *known.earlier))
+    return tuple(one for one in listed if one not in (values, intended))[:EARLIER_MAX]
+
+
+def owned_after_write(zone: str, stored: RRset, asked_ttl: int) -> OwnedRRset:
+    """Return the ownership record for an RRset that dnslb has just written.
+
+    ``stored`` is the RRset as the provider accepted it, and ``asked_ttl`` is the TTL that the write
+    requested.
+    """
+    if stored.ttl == asked_ttl:
+        return OwnedRRset(zone, stored.ttl, stored.values)
+    return OwnedRRset(zone, stored.ttl, stored.values, asked_ttl=asked_ttl)
+
+
+def owned_from_existing(zone: str, existing: RRset, known: OwnedRRset | None) -> OwnedRRset:
+    """Return the ownership record for an RRset that already has the desired contents."""
+    if known is None or known.ttl != existing.ttl:
+        return OwnedRRset(zone, existing.ttl, existing.values)
+    return OwnedRRset(
+        zone,
+        existing.ttl,
+        existing.values,
+        asked_ttl=known.asked_ttl,
+        proxied=known.proxied,
+        attributes=known.attributes,
+        old_ttl=known.old_ttl,
+        empty_sources=known.empty_sources,
+    )
+
+
+class RRsetDifference(NamedTuple):
+    """One RRset that differs from its desired state."""
+
+    balancer: Balancer
+    key: RRsetKey
+    existing: RRset | None
+    wanted: tuple[str, ...]
+    """The desired addresses, sorted; empty if the RRset should not exist."""
+    ttl: int
+    relation: Ownership
+    owned: OwnedRRset | None
+    asked_ttl: int | None = None
+    """The TTL to request, if the provider is known to change it to ``ttl``; otherwise None."""
+
+    @property
+    def before(self) -> tuple[str, ...]:
+        return self.existing.values if self.existing else ()
+
+    @property
+    def withdrawn(self) -> frozenset[str]:
+        return frozenset(self.before) - frozenset(self.wanted)
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether the addresses or the TTL actually differ."""
+        return self.before != self.wanted or bool(self.existing and self.existing.ttl != self.ttl)
+
+    @property
+    def cause(self) -> Cause:
+        if self.relation == "drifted":
+            return "drift"
+        if self.withdrawn & self.balancer.operator_out:
+            return "operator"
+        added = set(self.wanted) - set(self.before)
+        known = set(self.balancer.lb.addresses) | set(self.balancer.lb.policy.fallback)
+        if self.withdrawn - known or not (added or self.withdrawn):
+            return "configuration"
+        return "health"
+
+
+def _wanted_values(balancer: Balancer, rtype: str) -> tuple[str, ...]:
+    return tuple(sorted(a for a in balancer.desired.addresses if rtype_of(a) == rtype))
+
+
+def _owned_in(
+    zone: ZoneState, existing: RRset | None, owned: OwnedRRset | None
+) -> OwnedRRset | None:
+    """Return ``owned``, or None if the name has moved and our records were in another zone."""
+    is_here = owned is None or owned.zone == zone.name or matches_our_write(existing, owned)
+    return owned if is_here else None
+
+
+def is_adoptable(
+    balancer: Balancer, zone: ZoneState, existing: RRset, owned: OwnedRRset | None
+) -> bool:
+    """Return whether an unmanaged RRset has addresses that dnslb wants, or has wanted.
+
+    Its TTL does not matter (`safety.md` 3.3).
+    """
+    if _owned_in(zone, existing, owned) is not None:
+        return False
+    if balancer.first is not None and balancer.first.was_desired(existing.values):
+        return True
+    is_wanted = existing.values == _wanted_values(balancer, existing.key.rtype)
+    return is_wanted and not balancer.desired.mirrors_dns
+
+
+def diff_load_balancer(
+    balancer: Balancer,
+    zone: ZoneState,
+    owned: Mapping[RRsetKey, OwnedRRset],
+    ttl_min: int,
+) -> tuple[list[RRsetDifference], list[RRsetKey]]:
+    """Return a load balancer's RRsets that differ from the desired state, and those that match."""
+    policy = balancer.lb.policy
+    different: list[RRsetDifference] = []
+    equal: list[RRsetKey] = []
+    for rtype in balancer.lb.rtypes:
+        key = RRsetKey(balancer.lb.name, rtype)
+        existing, wanted = zone.rrsets.get(key), _wanted_values(balancer, rtype)
+        mine = _owned_in(zone, existing, owned.get(key))
+        if existing is None and not wanted:
+            if mine is not None:
+                equal.append(key)
+            continue
+        standing = mine or existing
+        kept_ttl = standing.ttl if standing and policy.keeps_ttl else 0
+        # An existing TTL below the provider's usual minimum shows that this account may use it.
+        ttl = max(kept_ttl or policy.ttl, min(ttl_min, (existing and existing.ttl) or ttl_min))
+        if existing is not None and key.name in zone.proxied:
+            ttl = existing.ttl  # The provider does not allow changing the TTL of a proxied name.
+        asked_ttl = None
+        if mine and mine.asked_ttl == ttl and not (existing and existing.ttl == ttl):
+            # The provider changed the TTL that we requested, and would do so again; accept it.
+            asked_ttl, ttl = ttl, mine.ttl
+        if existing is not None and existing.values == wanted and existing.ttl == ttl:
+            equal.append(key)
+            continue
+        relates = classify_ownership(existing, wanted, ttl, mine)
+        different.append(
+            RRsetDifference(balancer, key, existing, wanted, ttl, relates, mine, asked_ttl)
+        )
+    return different, equal
+
+
+def to_change(
+    difference: RRsetDifference, kept: frozenset[str], others_live: bool
+) -> Change | None:
+    """Build the change for a difference, leaving ``kept`` in DNS; None if nothing changes.
+
+    ``others_live`` means that the name keeps addresses of the other family, so this RRset may be
+    removed.
+    """
+    d = difference
+    # A CNAME has only one target, so do not add the new target while the old one must stay.
+    values = tuple(sorted(kept if kept and d.key.rtype == CNAME else kept.union(d.wanted)))
+    empties_because: str | None = None
+    if not values:
+        empties_because = _reason_to_delete(d, others_live)
+        if empties_because is None:
+            return None
+    after = RRset(d.key, d.ttl, values) if values else None
+    if after == d.existing:
+        return None
+    if after is not None and d.asked_ttl is not None:
+        # Request the configured TTL again, since the provider may accept it by now.
+        after = RRset(d.key, d.asked_ttl, values)
+    changed = frozenset(values).symmetric_difference(d.before)
+    added = [v for v in values if v in changed]
+    withdrawn = [v for v in d.before if v in changed]
+    text = legacy_text.change_reason(added, withdrawn, _explain_change(d, added, withdrawn))
+    return Change(d.key, d.existing, after, text, d.cause, empties_because)
+
+
+def explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+    """Explain part of a difference: an external edit, a removed address, or the health decision."""
+    if d.relation == "drifted":
+        return "reverting a change made outside dnslb"
+    known = set(d.balancer.lb.addresses) | set(d.balancer.lb.policy.fallback)
+    if gone := sorted(d.withdrawn.intersection(withdrawn) - known):
+        # Avoid "no longer": an address that was added outside dnslb was never configured.
+        where = (
+            "among the discovered endpoints" if d.balancer.lb.sources else "in the configuration"
+        )
+        text = f"{explanations.name_part_of_change(gone, added, withdrawn)} not {where}"
+        if d.relation == "foreign":
+            text = "replacing an unmanaged record"
+        # Healthy addresses that take their place need no explanation of their own.
+        are_healthy = d.balancer.desired.rule == "verdict" and d.balancer.living.issuperset(added)
+        explains_all = len(gone) == len(withdrawn) and (are_healthy or not added)
+        return text if explains_all else f"{text}; {d.balancer.desired.sentence}"
+    return d.balancer.desired.sentence
+
+
+def _explain_change(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+    """Explain why these addresses change, including any override that caused it."""
+    text = explain_difference(d, added, withdrawn)
+    if d.relation == "drifted":
+        return text
+    if d.existing is not None and not added and not withdrawn:
+        return f"from {d.existing.ttl} to {d.ttl} s"
+    told = {
+        a: d.balancer.describe_causing_override(a, adds=a in added) for a in (*added, *withdrawn)
+    }
+    orders = {address: order for address, order in told.items() if order is not None}
+    return explanations.prefix_with_overrides(orders, added, withdrawn, text) if orders else text
+
+
+def _reason_to_delete(d: RRsetDifference, others_live: bool) -> str | None:
+    """Return the reason why this RRset may be deleted, or None if it must not be."""
+    if others_live:
+        return f"{d.key.name} still has addresses of the other IP version"
+    if d.balancer.desired.rule == "none":
+        return 'no address is healthy, and the policy is when-all-down = "none"'
+    return None

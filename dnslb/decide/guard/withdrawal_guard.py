@@ -1,0 +1,457 @@
+"""Limits how many addresses may be withdrawn from DNS at once (`safety.md` 4.4 to 4.6)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from dnslb.decide.guard.total_outages import OutageTracker
+from dnslb.model.balancers.loadbalancer import rtype_of, share_of
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.fingerprint import digest_of
+from dnslb.model.names import plain_name
+from dnslb.model.operator_commands import OperatorState
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.state.stored_state import (
+    Flaps,
+    GuardMemory,
+    HeldWithdrawals,
+    Member,
+    WithdrawalWindow,
+)
+
+APPROVAL_S_MAX = 600.0
+"""How long an approval stays valid."""
+_OTHER_BALANCERS_KEY = ""
+"""In the stored state, the address counts of all load balancers without a withdrawal are added up
+under this placeholder name.
+"""
+
+
+class Withdrawal(NamedTuple):
+    """A request to withdraw addresses from one RRset, for the guard to check."""
+
+    lb: str
+    key: RRsetKey
+    addresses: frozenset[str]
+    exempt: frozenset[str]
+    """The addresses that an operator drained, forced down, or approved for withdrawal.
+
+    They do not count against the withdrawal limit.
+    """
+    keeps_living: bool
+    """Whether the load balancer still has a healthy endpoint after this withdrawal.
+
+    If the limit does not allow all withdrawals, these get priority.
+    """
+    share: float
+    """The share of the load balancer's addresses that may be withdrawn per window."""
+    dead: frozenset[str] = frozenset()
+    """The addresses that are unhealthy by the agents' votes."""
+    unlimited: frozenset[str] = frozenset()
+    """The addresses of a failed site, which count against the limit but are never held."""
+    for_good: bool = False
+    """Whether ``failback`` is manual, so that these unhealthy addresses need approval to be
+    published again.
+    """
+    published: int = 0
+    """How many addresses the load balancer has in DNS."""
+
+
+def _merge_across_providers(counts: Mapping[str, int]) -> Counter[str]:
+    """Merge counts by DNS name, so that a failure counts once even with several providers."""
+    found = Counter[str]()
+    for lb, count in counts.items():
+        name = plain_name(lb)
+        found[name] = max(found[name], count)
+    return found
+
+
+@dataclass(slots=True)
+class _LimitWindow:
+    """The withdrawals counted in the current time window, and the totals that limit them."""
+
+    opened_mono: float
+    base: dict[str, int]
+    """The number of published addresses of each load balancer when the window opened."""
+    withdrawn: set[Member] = field(default_factory=set)
+    """The addresses withdrawn in this time window, which count against the withdrawal limits."""
+    spent: Counter[str] = field(default_factory=Counter)
+    """For each load balancer, the number of addresses withdrawn in the current time window."""
+    sizes: Counter[str] = field(default_factory=Counter)
+    """The number of published addresses by DNS name, counted once across providers."""
+    total: int = 0
+    """The sum of ``sizes``, on which the global limit is based."""
+    lost: Counter[str] = field(default_factory=Counter)
+    """The number of withdrawn addresses for each DNS name.
+
+    A name at several providers counts only once.
+    """
+    lost_total: int = 0
+    back: set[Member] = field(default_factory=set)
+    """The withdrawn addresses that are in DNS again."""
+
+    def __post_init__(self) -> None:
+        self.sizes = _merge_across_providers(self.base)
+        self.total = self.sizes.total()
+
+    def include_published(self, lb: str, published: int) -> None:
+        """Add a load balancer's newly published addresses to the total from which the limit is
+        computed.
+
+        Without this, a time window that began when only a few addresses were in DNS would never
+        limit the withdrawal of those published later.
+        """
+        name = plain_name(lb)
+        more = published - self.sizes[name]
+        if more > 0:
+            # In a time window that was loaded from the store, the addresses of all names without
+            # withdrawals are counted together under `_OTHER_BALANCERS_KEY`. That count may include
+            # this name, so move its addresses from there instead of counting them twice.
+            known = min(more, self.sizes[_OTHER_BALANCERS_KEY])
+            self.sizes[_OTHER_BALANCERS_KEY] -= known
+            self.sizes[name] += more
+            self.total += more - known
+
+    def stored_totals(self) -> dict[str, int]:
+        """Return each load balancer's address count at the start of this time window, for the state
+        store.
+
+        To save space, the counts of all load balancers without a withdrawal are summed into one
+        entry.
+        """
+        base = {lb: self.base[lb] for lb in self.spent if lb in self.base}
+        others = self.total - _merge_across_providers(base).total()
+        return base if others <= 0 else {**base, _OTHER_BALANCERS_KEY: others}
+
+    def count_withdrawal(self, member: Member) -> bool:
+        """Count a withdrawal against the limits; return False if it was already counted."""
+        self.back.discard(member)
+        if member in self.withdrawn:
+            return False
+        self.withdrawn.add(member)
+        self.spent[member[0]] += 1
+        name = plain_name(member[0])
+        if self.spent[member[0]] > self.lost[name]:
+            self.lost[name] += 1
+            self.lost_total += 1
+        return True
+
+    def total_with_one_more(self, lb: str) -> int:
+        """Return the global withdrawal count if one more address of ``lb`` were withdrawn."""
+        return self.lost_total + (self.spent[lb] >= self.lost[plain_name(lb)])
+
+    def uncount_republished(self) -> bool:
+        """Stop counting withdrawn addresses that are back in DNS toward the withdrawal limit.
+
+        Returns whether there were any. This is called only when the limit is reached, because doing
+        it on every recovery would need a state commit each time.
+        """
+        if not self.back:
+            return False
+        self.withdrawn -= self.back
+        self.spent.subtract(lb for lb, _ in self.back)
+        self.lost = _merge_across_providers(self.spent)
+        self.lost_total = self.lost.total()
+        self.back.clear()
+        return True
+
+
+class Limit(NamedTuple):
+    """One withdrawal limit: ``share`` of the addresses within ``window_s`` seconds."""
+
+    share: float
+    window_s: float
+    is_global: bool
+    """Whether the share is of all published addresses, rather than of one load balancer's."""
+
+
+@dataclass(slots=True)
+class HoldEpisode:
+    """The held withdrawals of one RRset, from the first hold until none is left."""
+
+    number: int
+    """A sequence number that is part of the held change's id, so approvals cannot be reused."""
+    since_mono: float
+    addresses: set[str]
+    limit: Limit | None = None
+    """The limit that began the hold. It is only for messages, and is not stored."""
+
+
+class WithdrawalGuard:
+    """Enforces the withdrawal limit, so that faulty health checks cannot empty DNS.
+
+    The first withdrawal opens a *window* of `window_s` seconds. Within it, at most a share of each
+    load balancer's addresses, and a share of all addresses, may be withdrawn. Additions, overrides
+    and approved changes are never limited.
+
+    A withdrawal beyond the limit is *held* in a `HoldEpisode`. It stays held until an operator
+    approves it, or the address recovers or leaves DNS; a new window does not release it.
+
+    The state must be durable before a withdrawal is sent, so that a restart or a new leader cannot
+    reset the limit. Times are monotonic in memory, and are stored as ages.
+    """
+
+    def __init__(self) -> None:
+        self._window: _LimitWindow | None = None
+        self._episodes: dict[RRsetKey, HoldEpisode] = {}
+        self._version = 0
+        self._count = 0
+        self.outages = OutageTracker()
+
+    def apply_limits(
+        self,
+        withdrawals: Iterable[Withdrawal],
+        published: Mapping[str, int],
+        settings: GuardSettings,
+        now: Now,
+        held: dict[RRsetKey, frozenset[str]],
+    ) -> Iterator[None]:
+        """Count the withdrawals that fit within the current time window's limits, and add the rest
+        to ``held``.
+
+        ``published`` has each load balancer's number of addresses in DNS, from which the limits of
+        a new window are computed. This is a generator because handling thousands of withdrawals at
+        once would block the event loop.
+        """
+        if self._window and now.mono - self._window.opened_mono >= settings.window_s:
+            self._window = None
+            self._version += 1
+        order = sorted(withdrawals, key=lambda w: (not w.keeps_living, w.key))
+        yield
+        if window := self._window:
+            for w in order:
+                window.include_published(w.lb, max(w.published, published.get(w.lb, 0)))
+                yield
+        for withdrawal in order if self.outages else ():
+            self._count_repeated_withdrawals(withdrawal, published, now)
+            yield
+        for withdrawal in order:
+            kept = self._apply_limits_to_rrset(withdrawal, published, settings, now)
+            if kept:
+                held[withdrawal.key] = kept
+            yield
+
+    def is_already_decided(self, w: Withdrawal, settings: GuardSettings, now: Now) -> bool:
+        """Return whether each address in ``w`` is exempt, already held, or already counted in this
+        window.
+
+        If so, `apply_limits` has nothing new to decide about this withdrawal.
+        """
+        episode, window = self._episodes.get(w.key), self._window
+        left = w.addresses - w.exempt - (episode.addresses if episode else frozenset())
+        if not left:
+            return True
+        if window is None or now.mono - window.opened_mono >= settings.window_s:
+            return False
+        members = {(w.lb, address) for address in left}
+        return members <= window.withdrawn and members.isdisjoint(window.back)
+
+    def note_published(self, lb: str, addresses: Iterable[str]) -> None:
+        """Record that addresses are back in DNS, so that their earlier withdrawal can stop counting
+        against the limit.
+        """
+        if (window := self._window) and window.spent.get(lb):
+            members = {(lb, address) for address in addresses}
+            window.back |= members & window.withdrawn
+
+    def failed_in_window(self, settings: GuardSettings, now: Now) -> set[Member]:
+        """Return the addresses withdrawn for failing in this window that have not recovered."""
+        window = self._window
+        if window is None or now.mono - window.opened_mono >= settings.window_s:
+            return set()
+        return {
+            member for member in window.withdrawn if self.outages.was_withdrawn_for_failure(member)
+        }
+
+    def needs_counts(
+        self, withdrawals: Iterable[Withdrawal], settings: GuardSettings, now: Now
+    ) -> bool:
+        """Return whether `apply_limits` needs its ``published`` counts, which are expensive to
+        compute.
+        """
+        window = self._window
+        if window is not None and now.mono - window.opened_mono >= settings.window_s:
+            window = None
+        for w in withdrawals:
+            if window is None or w.lb not in window.base:
+                episode = self._episodes.get(w.key)
+                if w.addresses - w.exempt - (episode.addresses if episode else set()):
+                    return True
+        return False
+
+    def _count_repeated_withdrawals(
+        self, w: Withdrawal, published: Mapping[str, int], now: Now
+    ) -> None:
+        """Count addresses that are withdrawn a second time, after being republished during a total
+        outage.
+
+        Such withdrawals count against the limit, but never need approval.
+        """
+        episode = self._episodes.get(w.key)
+        latched = episode.addresses if episode else frozenset[str]()
+        for address in w.addresses - w.exempt - latched:
+            if self.outages.was_withdrawn_for_failure((w.lb, address)):
+                self._window = self._window or _LimitWindow(now.mono, dict(published))
+                self._version += self._window.count_withdrawal((w.lb, address))
+
+    def _apply_limits_to_rrset(
+        self, w: Withdrawal, published: Mapping[str, int], settings: GuardSettings, now: Now
+    ) -> frozenset[str]:
+        """Apply the limits to one RRset's withdrawal, and return the addresses that are held."""
+        episode = self._episodes.get(w.key)
+        kept: set[str] = set()
+        for address in sorted(w.addresses - w.exempt):
+            member = (w.lb, address)
+            latched = episode is not None and address in episode.addresses
+            is_limited = address not in w.unlimited
+            if latched or not self._try_count_withdrawal(
+                member, w.share, published, settings, now, is_limited=is_limited
+            ):
+                kept.add(address)
+            elif address in w.dead:
+                self.outages.record_withdrawal(member, now.mono)
+        if w.for_good:
+            self.outages.require_failback(w.lb, (w.addresses & w.dead) - kept)
+        if kept:
+            if episode is None:
+                self._count += 1
+                episode = self._episodes[w.key] = HoldEpisode(
+                    self._count, now.mono, set(), self._reached_limit(w, published, settings)
+                )
+            if not episode.addresses.issuperset(kept):
+                episode.addresses |= kept
+                self._version += 1
+        return frozenset(kept)
+
+    def _reached_limit(
+        self, w: Withdrawal, published: Mapping[str, int], settings: GuardSettings
+    ) -> Limit:
+        """Return the limit that has just prevented a withdrawal."""
+        spent, base = 0, published.get(w.lb, 0)
+        if window := self._window:
+            spent, base = window.spent[w.lb], window.base.get(w.lb, base)
+        if w.share < 1 and spent >= share_of(w.share, base):
+            return Limit(w.share, settings.window_s, is_global=False)
+        return Limit(settings.max_withdraw_total, settings.window_s, is_global=True)
+
+    def _try_count_withdrawal(
+        self,
+        member: Member,
+        share: float,
+        published: Mapping[str, int],
+        settings: GuardSettings,
+        now: Now,
+        *,
+        is_limited: bool,
+    ) -> bool:
+        """Count one address against the limits; return False if that would exceed them."""
+        window = self._window or _LimitWindow(now.mono, dict(published))
+        lb = member[0]
+        base = window.base.get(lb, published.get(lb, 0))
+
+        def has_room() -> bool:
+            if member in window.withdrawn or not is_limited:
+                return True
+            if share < 1 and window.spent[lb] + 1 > share_of(share, base):
+                return False
+            total_share = settings.max_withdraw_total
+            counts = total_share < 1 and window.total >= settings.total_from
+            return not counts or window.total_with_one_more(lb) <= share_of(
+                total_share, window.total
+            )
+
+        if not has_room() and not (window.uncount_republished() and has_room()):
+            return False
+        window.base.setdefault(lb, base)
+        self._version += window.count_withdrawal(member)
+        self._window = window
+        return True
+
+    def release_held(self, key: RRsetKey, addresses: Collection[str]) -> None:
+        """End the hold on addresses, for example because they recovered or were withdrawn."""
+        episode = self._episodes.get(key)
+        if episode is not None and not episode.addresses.isdisjoint(addresses):
+            episode.addresses.difference_update(addresses)
+            self._version += 1
+            if not episode.addresses:
+                del self._episodes[key]
+
+    def episode(self, key: RRsetKey) -> HoldEpisode | None:
+        return self._episodes.get(key)
+
+    @property
+    def episodes(self) -> Mapping[RRsetKey, HoldEpisode]:
+        return self._episodes
+
+    def to_stored(self, flaps: Mapping[Member, Flaps], now: Now) -> GuardMemory:
+        """Return a snapshot of the guard's state for storing, with times converted to ages."""
+        window = self._window
+        held = {
+            key: HeldWithdrawals(
+                e.number, max(0.0, now.mono - e.since_mono), frozenset(e.addresses)
+            )
+            for key, e in self._episodes.items()
+        }
+        return GuardMemory(
+            window=None
+            if window is None
+            else WithdrawalWindow(
+                max(0.0, now.mono - window.opened_mono),
+                window.stored_totals(),
+                frozenset(window.withdrawn),
+            ),
+            held=held,
+            flaps=flaps,
+            episodes=self._count,
+            lost=self.outages.to_stored(now),
+            kept_out=self.outages.all_awaiting_failback,
+        )
+
+    def restore(self, memory: GuardMemory, older_s: float, now: Now) -> None:
+        """Replace the guard's state with a snapshot that was taken ``older_s`` seconds ago."""
+        self._window = None
+        if memory.window is not None:
+            opened = now.mono - memory.window.age_s - older_s
+            self._window = _LimitWindow(opened, dict(memory.window.base))
+            for member in memory.window.withdrawn:
+                self._window.count_withdrawal(member)
+        self._episodes = {
+            key: HoldEpisode(held.episode, now.mono - held.age_s - older_s, set(held.addresses))
+            for key, held in memory.held.items()
+        }
+        self._count = memory.episodes
+        self.outages.restore(memory.lost, older_s, now)
+        self.outages.restore_awaiting_failback(memory.kept_out)
+
+    @property
+    def version(self) -> int:
+        """A counter of the changes to the guard's state that must be stored before an address is
+        withdrawn.
+        """
+        return self._version + self.outages.version
+
+
+def held_change_id(
+    kind: str, zone: str, key: RRsetKey, addresses: Iterable[str], episode: int
+) -> str:
+    """Return the id of a held change: eight hex digits of a hash of its content.
+
+    The hash includes ``episode``, the sequence number of the hold period, so that the same change
+    gets a new id if it is held again later.
+    """
+    return digest_of((kind, zone, key.name, key.rtype, sorted(addresses), episode), 4).hex()
+
+
+def failback_id(lb: str, address: str) -> str:
+    """Return the id of the held change for an address that awaits manual failback."""
+    return held_change_id("return", "", RRsetKey(lb, rtype_of(address)), [address], 0)
+
+
+def is_approved(operator: OperatorState, id_: str, now: Now) -> bool:
+    """Return whether an operator approved exactly this change within the last ten minutes."""
+    approval = operator.approvals.get(id_)
+    return approval is not None and abs(now.wall - approval.created_wall) < APPROVAL_S_MAX

@@ -1,0 +1,245 @@
+"""Flap damping: how long a health state must last before it takes effect for an address."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Literal
+
+from dnslb.model.balancers.loadbalancer import (
+    UP_AFTER_S,
+    Policy,
+)
+from dnslb.model.current_time import Now
+from dnslb.model.state.stored_state import Flaps
+from dnslb.model.votes.health import VerdictState
+
+UP_AFTER_S_MAX = 300.0
+"""The longest time for which flap damping delays publishing a recovered address."""
+FLAP_WINDOW_S = 600.0
+"""Each period of this length without a flap halves the wait before a recovered address is
+published.
+"""
+FLAP_S = 300.0
+"""A failure within this many seconds of a recovery counts as a flap.
+
+If `up-after` is configured, `FLAP_WINDOW_S` is used instead.
+"""
+FAILURE_MEMORY_S = 3600.0
+"""How long a failure keeps lengthening the wait before a recovered address is published."""
+WAITS_S = (0.0, 0.0, 0.5, 1.0, 2.0, UP_AFTER_S)
+"""The wait before a recovered address is published, indexed by its number of recent failures.
+
+It applies only if the address has not flapped and `up-after` is not set.
+"""
+_FAILURES_MAX = len(WAITS_S) - 1
+
+DampedState = Literal["living", "dead", "unknown"]
+
+
+@dataclass(slots=True)
+class FlapDamper:
+    """Delays the health transitions of one address, so that flapping does not reach DNS.
+
+    The damper has two states. ``state`` is the agents' current majority, set by `set_state`.
+    ``settled`` is the state in effect, which `settle` advances once ``state`` has lasted long
+    enough:
+
+    - To "dead" after the address has been down for `down-after`.
+    - To "living" after it has been up for `up_after_s`, or at once if it is still in DNS.
+    - Never while ``state`` is unknown: the address keeps its settled state (`safety.md` 4.7).
+
+    A flap is a failure soon after a recovery; the first publication is not a recovery. Each flap
+    doubles `up-after`, up to five minutes, and each ten minutes without one halve it. By default,
+    an address that has not flapped waits only if it failed several times within the hour. Failures
+    during an override are planned, and count as neither.
+    """
+
+    state: VerdictState = "unknown"
+    """The agents' current majority on the address."""
+    since_mono: float = 0.0
+    """When ``state`` began, moved forward by any stall of the event loop."""
+    since_wall: float = 0.0
+    settled: Literal["living", "dead"] | None = None
+    """The state in effect; None until the first state has lasted long enough."""
+    lived_mono: float = float("-inf")
+    """When the address was last known to be healthy."""
+    returned_mono: float | None = None
+    """When the address last recovered; None once it has failed again."""
+    flaps: int = 0
+    """The flap count as of ``flaps_changed_mono``; `flap_count` applies the decay."""
+    flaps_changed_mono: float = 0.0
+    deaths_mono: tuple[float, ...] = ()
+    """The times of the most recent failures, oldest first."""
+    rose_mono: float | None = None
+    """When the current up period began; None after the address goes down."""
+    is_ordered: bool = False
+    """Whether an operator's override is active on the address."""
+    is_planned: bool = False
+    """Whether the last failure happened during an override, as in maintenance."""
+
+    def flap_count(self, mono: float) -> int:
+        """Return the flap count, reduced by one for each `FLAP_WINDOW_S` since the last flap."""
+        quiet = int(max(0.0, mono - self.flaps_changed_mono) // FLAP_WINDOW_S)
+        return max(0, self.flaps - quiet)
+
+    def recent_failure_count(self, mono: float) -> int:
+        """Return how often the address failed within the last `FAILURE_MEMORY_S`."""
+        return sum([mono - died_mono < FAILURE_MEMORY_S for died_mono in self.deaths_mono])
+
+    def up_after_s(self, policy: Policy, mono: float) -> float:
+        """Return how long the address must be up before it counts as healthy."""
+        flaps = self.flap_count(mono)
+        returns = self.settled == "dead" and not self.is_ordered
+        if policy.returns_at_once and returns and not flaps:
+            return WAITS_S[self.recent_failure_count(mono)]
+        base = float(policy.up_after_s)
+        doubled = base * 2.0 ** min(flaps, 30)
+        return max(base, min(doubled, UP_AFTER_S_MAX))
+
+    def set_state(self, state: VerdictState, now: Now, *, is_ordered: bool = False) -> bool:
+        """Set the health state that the majority of agents voted for, and return whether it
+        changed.
+
+        The argument ``is_ordered`` is true if the address has an operator's override now, while
+        ``self.is_ordered`` still has the previous value. If either is true, a failure is treated as
+        planned and does not count as flapping.
+        """
+        if state == self.state:
+            return False
+        if state == "up" and self.rose_mono is None:
+            self.rose_mono = now.mono
+        elif state == "down" and self.rose_mono is not None:
+            self.is_planned = is_ordered or self.is_ordered
+            if not self.is_planned:
+                self._record_failure(self.rose_mono, now.mono)
+            self.rose_mono = None
+        self.state, self.since_mono, self.since_wall = state, now.mono, now.wall
+        return True
+
+    def _record_failure(self, rose_mono: float, mono: float) -> None:
+        # Do not count the failure twice: `restore` may already have loaded it from the stored flap
+        # history.
+        if not self.deaths_mono or self.deaths_mono[-1] <= rose_mono:
+            self.deaths_mono = (*self.deaths_mono, mono)[-_FAILURES_MAX:]
+        if self.settled == "dead" and (flaps := self.flap_count(mono)):
+            # The address failed again before it was republished. Its flap count decays only while
+            # it is stable, so restart the decay timer.
+            self.flaps, self.flaps_changed_mono = flaps, mono
+
+    def discount_stall(self, seconds: float, now: Now) -> None:
+        """Exclude an event loop stall from the time that the address has been down."""
+        if self.state == "down" and self.settled != "dead":
+            self.since_mono = min(now.mono, self.since_mono + seconds)
+
+    def settle(self, policy: Policy, published: bool, now: Now) -> float | None:
+        """Let the voted health state take effect once it has lasted for `up-after` or `down-after`.
+
+        Returns the time at which to call again, or None if no transition is pending. An address
+        that is already in DNS does not have to wait for `up-after`.
+        """
+        if self.state == "up":
+            if self.settled != "living":
+                due = self.since_mono + self.up_after_s(policy, now.mono)
+                if now.mono < due and not published:
+                    return due
+                if self.settled == "dead" and not (self.is_planned or self.is_ordered):
+                    self.returned_mono = now.mono
+                self.settled = "living"
+            self.lived_mono = now.mono
+        elif self.state == "down" and self.settled != "dead":
+            due = self.since_mono + policy.down_after_s
+            if now.mono < due:
+                return due
+            if self.settled == "living":
+                self._record_loss_of_health(policy, now.mono)
+            self.settled = "dead"
+        return None
+
+    def _record_loss_of_health(self, policy: Policy, mono: float) -> None:
+        """Record that a healthy address failed, and count a flap if it had just recovered."""
+        self.lived_mono = self.since_mono
+        if self.is_planned:
+            return
+        flap_s = FLAP_S if policy.returns_at_once else FLAP_WINDOW_S
+        if self.returned_mono is not None and mono - self.returned_mono <= flap_s:
+            self.flaps = min(self.flap_count(mono) + 1, _flaps_max(policy))
+            self.flaps_changed_mono = mono
+        self.returned_mono = None
+
+    @property
+    def damped_state(self) -> DampedState:
+        """The damped state of the address; unknown while the agents have no majority."""
+        if self.state == "unknown" or self.settled is None:
+            return "unknown"
+        return self.settled
+
+    def required_duration_s(self, policy: Policy, mono: float) -> float | None:
+        """Return the total time that the current state must last before it takes effect.
+
+        Return None if it is already in effect, or is unknown.
+        """
+        if self.state == "up" and self.settled != "living":
+            return self.up_after_s(policy, mono)
+        if self.state == "down" and self.settled != "dead":
+            return policy.down_after_s
+        return None
+
+    @property
+    def has_history(self) -> bool:
+        """Whether the address may have flap history that needs to be stored.
+
+        Most addresses fail at most once and have no such history. This cheap test lets callers skip
+        the slower `to_flaps` for them.
+        """
+        return bool(self.flaps) or self.returned_mono is not None or len(self.deaths_mono) > 1
+
+    def to_flaps(self, mono: float) -> Flaps | None:
+        """Return the flap history to store in the checkpoint, or None if there is none."""
+        if not self.has_history:
+            return None
+        returned = self.returned_mono
+        if returned is not None and mono - returned > FLAP_WINDOW_S:
+            returned = None
+        returned_age_s = None if returned is None else mono - returned
+        if (count := self.flap_count(mono)) or not (deaths := self.recent_failure_count(mono)):
+            if not count and returned is None:
+                return None
+            changed_age_s = max(0.0, mono - self.flaps_changed_mono) % FLAP_WINDOW_S
+            return Flaps(count, returned_age_s, changed_age_s)
+        if deaths == 1 and returned is None:
+            return None
+        return Flaps(0, returned_age_s, max(0.0, mono - self.deaths_mono[-1]), failures=deaths)
+
+    def restore(self, flaps: Flaps, older_s: float, mono: float) -> None:
+        """Merge stored flap history, which is ``older_s`` seconds old, into this address's current
+        history.
+
+        Where the stored and the current flap or failure counts differ, the higher one is kept.
+        """
+        changed_mono = mono - flaps.changed_age_s - older_s
+        unseen = min(flaps.count or flaps.failures, _FAILURES_MAX) - self.recent_failure_count(
+            mono - older_s
+        )
+        if unseen > 0:
+            deaths_mono = sorted((*self.deaths_mono, *[changed_mono] * unseen))
+            self.deaths_mono = tuple(deaths_mono[-_FAILURES_MAX:])
+        remembered = FlapDamper(flaps=flaps.count, flaps_changed_mono=changed_mono)
+        if remembered.flap_count(mono) >= self.flap_count(mono):
+            self.flaps, self.flaps_changed_mono = remembered.flaps, changed_mono
+            if flaps.returned_age_s is None and changed_mono > (self.returned_mono or math.inf):
+                # The leader saw the address fail again before this instance did, and the stored
+                # count already includes that flap. Forget the last recovery, so that this instance
+                # does not count the same flap again.
+                self.returned_mono = None
+        if flaps.returned_age_s is not None and self.settled != "dead":
+            returned_mono = mono - flaps.returned_age_s - older_s
+            self.returned_mono = max(returned_mono, self.returned_mono or returned_mono)
+
+
+def _flaps_max(policy: Policy) -> int:
+    """Return the flap count at which the wait before republishing reaches `UP_AFTER_S_MAX`.
+
+    A higher count would not lengthen the wait, and would only take longer to decay.
+    """
+    return max(1, math.ceil(math.log2(UP_AFTER_S_MAX / max(policy.up_after_s, 0.1))))

@@ -1,0 +1,58 @@
+"""Tracks when the agents first saw each monitor fail, to measure failover times.
+
+An agent reports its first failed check as a message while its vote is still up. Agents of older
+releases report only the vote "down". No decision depends on these times.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
+
+
+class FirstFailures:
+    """The start of one agent's current run of failed checks, for each failing monitor."""
+
+    def __init__(self) -> None:
+        self._report: Report | None = None
+        self._since_mono: dict[int, float] = {}
+        """When each failing monitor's check began to fail, by the monitor's index in the latest
+        report.
+        """
+
+    def add_report(self, report: Report, seen_mono: float) -> None:
+        before, self._report = self._report, report
+        known = self._since_mono
+        if before is not None and before.monitors is report.monitors:
+            if before.votes == report.votes and before.reasons == report.reasons:
+                return
+        elif before is not None and known:
+            monitors, index_of = before.monitors.monitors, report.monitors.index_of
+            known = {index_of.get(monitors[index], -1): at for index, at in known.items()}
+        votes = report.votes
+        self._since_mono = {
+            index: known.get(index, seen_mono)
+            for index, reason in report.reasons.items()
+            if votes[index] == DOWN or (votes[index] == UP and not reason.is_notice)
+        }
+
+    def since_mono(self, monitor: Monitor) -> float | None:
+        """Return when the monitor began to fail, or None if it is not failing."""
+        if self._report is None:
+            return None
+        return self._since_mono.get(self._report.monitors.index_of.get(monitor, -2))
+
+
+def first_failure(agents: Iterable[FirstFailures], monitor: Monitor, quorum: int) -> float | None:
+    """Return the time of an outage's first failed check, or None if too few agents report one.
+
+    An agent is ignored if its checks began to fail more than one check cycle before those of the
+    majority, because it then has a problem of its own.
+    """
+    times = sorted(at for agent in agents if (at := agent.since_mono(monitor)) is not None)
+    if len(times) < quorum:
+        return None
+    earliest = times[quorum - 1] - monitor.interval_s - monitor.timeout_s
+    return next(at for at in times if at >= earliest)

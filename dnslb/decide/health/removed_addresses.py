@@ -1,0 +1,152 @@
+"""Keeps checking addresses that are no longer configured or discovered, but are still in DNS.
+
+Such an address waits for its replacement, but must leave DNS if it fails (`safety.md` 4.10).
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
+
+from dnslb.decide.health.votes import VoteCount
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, rtype_of
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.votes.health import DOWN, UP
+
+_BORROWED_DOWN_AFTER_S = 10.0
+"""How long a check that was borrowed from another endpoint must fail before it counts.
+
+The check may not suit the address, so its replacement gets time for a first result.
+"""
+
+
+def with_removed_endpoints(
+    settings: Settings, before: Settings, owned: Callable[[str], Collection[str] | None]
+) -> Settings:
+    """Return ``settings`` with `LoadBalancer.removed` filled in.
+
+    ``before`` are the settings in effect so far, and ``owned`` returns the addresses that dnslb has
+    published for a name.
+    """
+    lbs = []
+    for lb in settings.loadbalancers:
+        removed = removed_endpoints(lb, before.by_name.get(lb.name, lb), owned(lb.name) or ())
+        lbs.append(replace(lb, removed=removed) if removed else lb)
+    return replace(settings, loadbalancers=tuple(lbs)) if any(o.removed for o in lbs) else settings
+
+
+def removed_endpoints(
+    lb: LoadBalancer, before: LoadBalancer, owned: Collection[str]
+) -> tuple[Endpoint, ...]:
+    """Return the checks for the addresses in ``owned`` that ``lb`` no longer lists.
+
+    An address keeps the checks that it had in ``before``. If it had none, as after a restart, it
+    borrows those of another endpoint.
+    """
+    gone = set(owned).difference(lb.addresses, lb.policy.fallback)
+    if not gone:
+        return ()
+    known: dict[str, list[Endpoint]] = {}
+    for one in (*before.endpoints, *before.removed):
+        if one.address in gone and one.address not in before.visits.unseen:
+            known.setdefault(one.address, []).append(one)
+    model = _model_endpoints(lb)
+    return tuple(
+        one
+        for address in sorted(gone)
+        if rtype_of(address) in lb.rtypes
+        for one in known.get(address) or _borrow_checks(model, address)
+    )
+
+
+def _model_endpoints(lb: LoadBalancer) -> list[Endpoint]:
+    """Return the endpoints of one address of the best priority whose checks could suit another."""
+    templates = (one for source in lb.missing for one in source.patterns)
+    best = min((one.priority for one in (*lb.endpoints, *templates)), default=0)
+    usable = [
+        one
+        for one in lb.endpoints
+        if one.priority == best
+        and one.monitor.host == one.address
+        and one.address not in lb.visits.unseen
+    ]
+    return [one for one in usable if one.address == usable[0].address]
+
+
+def _borrow_checks(model: list[Endpoint], address: str) -> Iterator[Endpoint]:
+    for one in model:
+        cname = one.monitor.cname and replace(one.monitor.cname, target=address)
+        yield Endpoint(replace(one.monitor, host=address, cname=cname), address, one.priority)
+
+
+class RemovedAddresses:
+    """What one load balancer knows about its removed addresses."""
+
+    __slots__ = ("_down_since_mono", "_sources_then", "_unwanted", "due_mono", "failed", "healthy")
+
+    def __init__(self) -> None:
+        # For each address whose removal this process saw, the discovery sources that were
+        # configured while it was still listed.
+        self._sources_then: dict[str, Collection[str]] = {}
+        # The addresses that were unhealthy, drained or forced down when they were removed.
+        self._unwanted: set[str] = set()
+        self._down_since_mono: dict[str, float] = {}
+        self.failed: Collection[str] = ()
+        """The addresses that do not wait for a replacement."""
+        self.healthy: Collection[str] = ()
+        self.due_mono = math.inf
+        """When an address that is down will count as failed."""
+
+    def note_removal(self, old: LoadBalancer, new: LoadBalancer, unwanted: Collection[str]) -> None:
+        """Record the addresses that ``old`` lists and ``new`` does not."""
+        gone = set(old.addresses).difference(new.addresses)
+        self._sources_then |= dict.fromkeys(gone, old.places)
+        self._unwanted = (self._unwanted - gone) | gone.intersection(unwanted)
+
+    def update(
+        self, lb: LoadBalancer, removed: Collection[str], votes: VoteCount, now_mono: float
+    ) -> None:
+        """Update the health of ``removed``, and forget all other addresses."""
+        self._sources_then = {a: self._sources_then[a] for a in removed if a in self._sources_then}
+        self._unwanted.intersection_update(removed)
+        states = _states_by_address(lb, votes)
+        self.healthy = [a for a in removed if states.get(a) == UP and a not in self._unwanted]
+        self._down_since_mono = {
+            a: self._down_since_mono.get(a, now_mono) for a in removed if states.get(a) == DOWN
+        }
+        failed, self.due_mono = set(self._unwanted), math.inf
+        for address, since_mono in self._down_since_mono.items():
+            least_s = 0.0 if address in self._sources_then else _BORROWED_DOWN_AFTER_S
+            due_mono = since_mono + max(lb.policy.down_after_s, least_s)
+            if now_mono >= due_mono:
+                failed.add(address)
+            else:
+                self.due_mono = min(self.due_mono, due_mono)
+        self.failed = failed
+
+    def dropped(
+        self, lb: LoadBalancer, owned: Collection[str], empty_sources: Collection[str]
+    ) -> frozenset[str]:
+        """Return the addresses that no discovery source without a result is expected to replace.
+
+        Such a source was already configured while something else listed the address. For the
+        removed addresses in ``owned`` whose removal this process did not see, the stored
+        ``empty_sources`` are those sources.
+        """
+        missing = {source.place for source in lb.missing}
+        sources = dict.fromkeys(owned if empty_sources else (), empty_sources) | self._sources_then
+        return frozenset(a for a, places in sources.items() if missing.issubset(places))
+
+
+def _states_by_address(lb: LoadBalancer, votes: VoteCount) -> dict[str, int]:
+    """Return `UP` or `DOWN` for each removed address of known health.
+
+    An address is up if all checks of one priority pass, and down if a check of each one fails.
+    """
+    seen: dict[str, dict[int, set[int]]] = {}
+    for one in lb.removed:
+        state = votes.states[votes.details.monitors.index_of[one.monitor]]
+        seen.setdefault(one.address, {}).setdefault(one.priority, set()).add(state)
+    up = {a: UP for a, tiers in seen.items() if {UP} in tiers.values()}
+    return up | {a: DOWN for a, tiers in seen.items() if all(DOWN in t for t in tiers.values())}

@@ -1,0 +1,599 @@
+"""Counts the agents' votes: which reports are fresh, and what the majority is for each monitor.
+
+More than half of all configured agents must agree. An agent that is not reporting has no vote; it
+never counts as "down" (`safety.md` 4.1, 4.2).
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, deque
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cache, reduce
+from operator import or_
+from typing import NamedTuple
+
+from dnslb.decide.health.first_failures import FirstFailures, first_failure
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.current_time import Now
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import AgentView
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_WORDS, Report, Verdict
+
+SKEW_S_MAX = 10.0
+"""An agent whose clock differs from ours by more than this has no vote."""
+_SKEW_SAMPLES = 32
+_REPORT_TRANSIT_S = 1.0
+"""The time allowed for a report to travel from its agent."""
+
+
+def fresh_until(report: Report, skew_s: float | None, age_s_max: float) -> float:
+    """Return the monotonic time at which an agent's report expires.
+
+    The report's age is measured in two ways, and the greater age applies: from its arrival, and
+    from the sender's timestamp corrected for clock skew. For a report that was read from a store,
+    only the timestamp counts. A report from a disconnected agent has already expired.
+    """
+    if report.cut_off:
+        return float("-inf")
+    by_arrival = report.seen_mono + age_s_max
+    if report.sent_wall is None:
+        return by_arrival
+    if skew_s is not None and abs(skew_s) > SKEW_S_MAX:
+        return float("-inf")
+    age_s = report.arrived_wall - report.sent_wall - (skew_s or 0.0)
+    if report.stored and age_s < -SKEW_S_MAX:
+        return float("-inf")
+    by_time = report.arrived_mono - age_s + age_s_max
+    return by_time if report.stored else min(by_arrival, by_time)
+
+
+def _seen_mono(report: Report, skew_s: float | None) -> float:
+    """Return when a report was made, on our monotonic clock.
+
+    For a report that was read from a store, the time is derived from the report's timestamp.
+    """
+    if not report.stored or report.sent_wall is None:
+        return report.seen_mono
+    age_s = report.arrived_wall - report.sent_wall - (skew_s or 0.0)
+    return report.arrived_mono - max(0.0, age_s)
+
+
+def _is_newer_stored_report(report: Report, kept: Report | None) -> bool:
+    """Return whether ``report`` was read from a store and is at least as new as the report
+    ``kept``.
+
+    This compares the sender's timestamps. They are rounded to whole seconds, so after conversion to
+    our clock the newer report could appear to be the older one.
+    """
+    return (
+        report.stored
+        and kept is not None
+        and report.sent_wall is not None
+        and kept.sent_wall is not None
+        and report.sent_wall >= kept.sent_wall
+        and report.arrived_mono >= kept.arrived_mono
+    )
+
+
+@dataclass(slots=True)
+class _AgentState:
+    """The latest report of one agent, and the state that decides whether its votes count."""
+
+    report: Report | None = None
+    seen_mono: float = float("-inf")
+    until_mono: float = float("-inf")
+    """When the report expires."""
+    complete_mono: float = float("-inf")
+    """When the agent last reported a full round of checks."""
+    skews: deque[float] = field(default_factory=lambda: deque(maxlen=_SKEW_SAMPLES))
+    fresh: bool = False
+    """Whether the agent's votes count."""
+    suspect: bool = False
+    sees_nothing: bool = False
+    """Whether the agent reports every endpoint down while another agent reports some up."""
+    blind: bool = False
+    """Whether the agent reaches none of the anchors (reference hosts), and so has no vote."""
+    votes: bytes = b""
+    """The agent's votes, one byte per monitor, in the order of ``votes_list``."""
+    votes_list: MonitorList | None = None
+    is_unsure: bool = False
+    """Whether the agent may be losing its network, because none of its anchors is both up and
+    passing its latest check.
+    """
+    is_back: bool = False
+    """Whether the agent's anchors had only just recovered when it cast the "down" votes that are
+    still unconfirmed.
+    """
+    proven: bytes = b""
+    """The agent's earlier votes, from before it cast the "down" votes that are still
+    unconfirmed.
+    """
+    doubted_until_mono: float = float("-inf")
+    failures: FirstFailures = field(default_factory=FirstFailures)
+
+    @property
+    def skew_s(self) -> float | None:
+        return min(self.skews) if self.skews else None
+
+    def note_skew(self, sample_s: float) -> None:
+        """Add a measurement of the agent's clock skew: a report's arrival time minus its timestamp.
+
+        The smallest recent sample is the estimate, because network delay can only increase a
+        sample. A negative sample means that the agent's clock is ahead. When a clock that was too
+        far ahead has been corrected, the older samples are discarded.
+        """
+        if sample_s >= -SKEW_S_MAX and self.skews and min(self.skews) < -SKEW_S_MAX:
+            self.skews.clear()
+        self.skews.append(sample_s)
+
+
+_SOURCE_PORT = re.compile(r"\d{4,}")
+"""Matches the source port in the Go agent's errors, which differs on every check."""
+
+
+def _without_ports(reason: Reason) -> Reason:
+    return reason._replace(detail=_SOURCE_PORT.sub("", reason.detail))
+
+
+class VoteDetails(NamedTuple):
+    """The individual agents' votes and messages, used to explain health states."""
+
+    monitors: MonitorList
+    fresh: tuple[tuple[bytes, Report], ...]
+    """For each agent whose report has not expired: its votes, in the order of ``monitors``, and the
+    report.
+    """
+
+    def failures(self, index: int) -> list[Reason | None]:
+        """Return one result for each agent that has tried this monitor's check.
+
+        The result is None if the agent votes up, and otherwise the failure reason that it reported.
+        """
+        found = [(v[index], _reason(report, self.monitors, index)) for v, report in self.fresh]
+        return [
+            None if vote == UP else reason
+            for vote, reason in found
+            # A large report may omit reasons, and without one the server's response is not known.
+            if vote == UP or (reason is not None and (vote == DOWN or reason.kind == "not-checked"))
+        ]
+
+    def why_down(self, index: int) -> Reason | None:
+        """Return the first reason that an agent gives for voting this monitor down."""
+        for votes, report in self.fresh:
+            if votes[index] == DOWN and (reason := _reason(report, self.monitors, index)):
+                return reason
+        return None
+
+    def why_inconclusive(self, index: int) -> Reason | None:
+        """Return the first reason that an agent gives for being unable to check this monitor."""
+        for votes, report in self.fresh:
+            reason = _reason(report, self.monitors, index) if votes[index] == UNKNOWN else None
+            if reason is not None and reason.kind == "not-checked":
+                return reason
+        return None
+
+
+class AgentTracker:
+    """Keeps the latest report of each configured agent, and decides whose votes count.
+
+    An agent's votes count while its report is fresh and it reaches at least one anchor, if anchors
+    are configured. With anchors, a new "down" vote may also count as unknown until the anchors have
+    been checked again, in case the agent is losing its own network.
+    """
+
+    def __init__(self) -> None:
+        self._agents: dict[str, _AgentState] = {}
+        self._age_s_max = 45.0
+        self._monitors = MonitorList()
+        self._anchors: tuple[int, ...] = ()
+        self._anchors_checked_s = 0.0
+        self._non_endpoint_indexes: list[int] = []
+        self._last_compared_votes: dict[str, bytes] = {}
+        self._refreshed_mono = float("-inf")
+        self._reason_changed: set[Monitor] = set()
+
+    def configure(self, settings: Settings) -> None:
+        """Use new settings: forget removed agents, and map votes to the new monitor list."""
+        has_anchors = bool(settings.anchors)
+        self._agents = {
+            name: self._agents.get(name) or _AgentState(blind=has_anchors)
+            for name in settings.agents
+        }
+        self._age_s_max = settings.report_max_age_s
+        if settings.monitors != self._monitors:
+            for agent in self._agents.values():
+                agent.doubted_until_mono = float("-inf")
+        self._monitors = settings.monitors
+        self._anchors = tuple(self._monitors.index_of[anchor] for anchor in settings.anchors)
+        self._anchors_checked_s = max(
+            (a.interval_s + a.fall * a.timeout_s + _REPORT_TRANSIT_S for a in settings.anchors),
+            default=0.0,
+        )
+        checked = {e.monitor for lb in settings.loadbalancers for e in lb.endpoints if has_anchors}
+        self._non_endpoint_indexes = [
+            self._monitors.index_of[anchor] for anchor in settings.anchors if anchor not in checked
+        ]
+        for agent in self._agents.values():
+            agent.blind = agent.blind and has_anchors
+            if agent.report is not None:
+                agent.until_mono = fresh_until(agent.report, agent.skew_s, self._age_s_max)
+                self._update_anchor_state(agent)
+
+    def add_report(self, report: Report) -> bool:
+        """Keep a report unless it is outdated or from an unknown agent; return True if kept."""
+        agent = self._agents.get(report.agent)
+        if agent is None:
+            return False
+        seen_mono = _seen_mono(report, agent.skew_s)
+        # An agent that reconnects resends its latest report. Accept that report even if it is older
+        # than the last one recorded for the agent.
+        is_back = agent.report is not None and agent.report.cut_off
+        if (
+            seen_mono < agent.seen_mono
+            and not is_back
+            and not _is_newer_stored_report(report, agent.report)
+        ):
+            return False
+        if report.sent_wall is not None and not report.stored and report.age_s == 0.0:
+            agent.note_skew(report.arrived_wall - report.sent_wall)
+        self._note_changed_reasons(agent.report, report)
+        agent.failures.add_report(report, seen_mono)
+        knows_before = self._anchors and agent.report is not None and not agent.blind
+        before = self._votes_of(agent) if knows_before else None
+        agent.report, agent.seen_mono = report, max(seen_mono, agent.seen_mono)
+        agent.votes_list = None
+        agent.until_mono = fresh_until(report, agent.skew_s, self._age_s_max)
+        self._update_anchor_state(agent)
+        if self._anchors:
+            self._mark_unconfirmed_failures(agent, before, report.arrived_mono)
+        if report.complete and report.arrived_mono < agent.until_mono and not agent.blind:
+            agent.complete_mono = report.arrived_mono
+        return True
+
+    def _note_changed_reasons(self, before: Report | None, report: Report) -> None:
+        """Record the monitors that are still down or unknown, but for a different reason."""
+        if before is None or before.monitors is not report.monitors:
+            # The vote counts reveal every change here, except that a check is inconclusive.
+            self._reason_changed.update(
+                report.monitors.monitors[index]
+                for index, reason in report.reasons.items()
+                if reason.kind == "not-checked"
+            )
+            return
+        if before.reasons == report.reasons:
+            return
+        for index, reason in report.reasons.items():
+            earlier = before.reasons.get(index)
+            if earlier == reason or not report.votes[index] == before.votes[index] != UP:
+                continue
+            if earlier is None or _without_ports(earlier) != _without_ports(reason):
+                self._reason_changed.add(report.monitors.monitors[index])
+
+    def first_failure_mono(self, monitor: Monitor) -> float | None:
+        """Return when a monitor's current outage was first seen by an agent.
+
+        Returns None unless most agents report that the monitor's check is failing.
+        """
+        fresh = (agent.failures for agent in self._agents.values() if agent.fresh)
+        return first_failure(fresh, monitor, len(self._agents) // 2 + 1)
+
+    def pop_changed_reasons(self) -> list[int]:
+        """Return the indexes of the monitors whose failure reason changed since the last call."""
+        places = [self._monitors.index_of.get(monitor) for monitor in self._reason_changed]
+        self._reason_changed.clear()
+        return sorted(place for place in places if place is not None)
+
+    def refresh(self, now: Now) -> tuple[list[bytes], list[str]]:
+        """Return the votes that count now, and a log message for each agent that gained or lost its
+        vote since the last call.
+        """
+        self._refreshed_mono = now.mono
+        votes: list[bytes] = []
+        turned: list[str] = []
+        for name, agent in self._agents.items():
+            fresh = agent.report is not None and now.mono < agent.until_mono and not agent.blind
+            if fresh != agent.fresh:
+                agent.fresh = fresh
+                turned.append(_describe_agent(name, agent))
+            if fresh:
+                votes.append(self._votes_of(agent))
+        self._mark_suspects()
+        if any(a.fresh and now.mono < a.doubted_until_mono for a in self._agents.values()):
+            votes = self._votes_without_unconfirmed(now)
+        return votes, turned
+
+    def _mark_unconfirmed_failures(
+        self, agent: _AgentState, before: bytes | None, now_mono: float
+    ) -> None:
+        """Mark an agent's new "down" votes as unconfirmed until the agent has rechecked its
+        anchors.
+
+        When an agent loses its network, its endpoint checks may fail before its anchor checks do.
+        When the network is back, its anchor checks may pass before its endpoint checks do. Either
+        would produce false "down" votes.
+
+        ``before`` has the agent's previous votes, or is None if the agent could not reach any
+        anchor.
+        """
+        until_mono = now_mono + self._anchors_checked_s
+        if before is None:
+            agent.proven, agent.is_back = bytes(len(self._monitors)), True
+            agent.doubted_until_mono = until_mono
+        elif _to_bitmask(self._votes_of(agent), _IS_DOWN) & ~_to_bitmask(before, _IS_DOWN):
+            if now_mono >= agent.doubted_until_mono:
+                agent.proven, agent.is_back = before, False
+            agent.doubted_until_mono = until_mono
+
+    def _votes_without_unconfirmed(self, now: Now) -> list[bytes]:
+        """Return the votes of all agents with a current report, with doubtful "down" votes set to
+        unknown.
+
+        A new "down" vote is unconfirmed until the agent has rechecked its anchors. Such a vote is
+        doubtful if another agent reports the endpoint up, or if the agent's own anchor checks are
+        failing or have only just recovered.
+        """
+        fresh = [agent for agent in self._agents.values() if agent.fresh]
+        ups = reduce(or_, (_to_bitmask(agent.votes, _IS_UP) for agent in fresh), 0)
+        votes = []
+        for agent in fresh:
+            doubted = 0
+            if now.mono < agent.doubted_until_mono:
+                new = _to_bitmask(agent.votes, _IS_DOWN) & ~_to_bitmask(agent.proven, _IS_DOWN)
+                doubted = new if agent.is_unsure or agent.is_back else new & ups
+            number = int.from_bytes(agent.votes) ^ doubted * (DOWN ^ UNKNOWN)
+            votes.append(number.to_bytes(len(agent.votes)))
+        return votes
+
+    def _update_anchor_state(self, agent: _AgentState) -> None:
+        """Update whether an agent can reach any of its anchors.
+
+        An agent that cannot has probably lost its network, and would vote every endpoint down. If
+        the agent has not checked its anchors yet, as after a reload, its previous state is kept.
+        """
+        if self._anchors:
+            votes = self._votes_of(agent)
+            seen = {votes[index] for index in self._anchors}
+            if seen != {UNKNOWN}:
+                agent.blind = UP not in seen
+            report = agent.report
+            agent.is_unsure = report is not None and all(
+                votes[index] != UP or _reason(report, self._monitors, index)
+                for index in self._anchors
+            )
+
+    def _votes_of(self, agent: _AgentState) -> bytes:
+        """Return the agent's votes in the order of the current monitor list."""
+        assert agent.report is not None
+        if agent.votes_list is not self._monitors:
+            agent.votes = _remap_votes(agent.report, self._monitors)
+            agent.votes_list = self._monitors
+        return agent.votes
+
+    def _mark_suspects(self) -> None:
+        """Flag the agents whose own network is probably broken.
+
+        An agent is suspect if it votes at least two endpoints down and either of these holds:
+        - It votes no endpoint up, while another agent does.
+        - For most endpoints that it votes on, it alone votes down and another agent votes up.
+        """
+        votes = {name: agent.votes for name, agent in self._agents.items() if agent.fresh}
+        if votes == self._last_compared_votes:
+            return
+        self._last_compared_votes = votes
+        fresh = [agent for agent in self._agents.values() if agent.fresh]
+        sees_life = [agent for agent in fresh if UP in agent.votes]
+        ups, downs = (_vote_bitmasks(votes.values(), table) for table in (_IS_UP, _IS_DOWN))
+        for i, agent in enumerate(fresh):
+            dead = agent.votes.count(DOWN)
+            agent.sees_nothing = bool(sees_life and agent not in sees_life and dead > 1)
+            alone = downs[i] & _union_of_others(ups, i) & ~_union_of_others(downs, i)
+            voted = dead + agent.votes.count(UP)
+            agent.suspect = agent.sees_nothing or (dead > 1 and alone.bit_count() * 2 > voted)
+
+    def discard_rounds(self) -> None:
+        """Forget that the agents have checked all endpoints, so that each must report a full round
+        of checks again.
+
+        This is called after a long stall of the event loop.
+        """
+        for agent in self._agents.values():
+            agent.complete_mono = float("-inf")
+
+    def count_full_rounds_since(self, since_mono: float) -> int:
+        """Return how many agents have reported a full round of checks since ``since_mono``."""
+        return sum(agent.complete_mono >= since_mono for agent in self._agents.values())
+
+    def next_expiry(self) -> float | None:
+        """Return the next time at which the vote count can change without a new report.
+
+        That happens when an agent's report expires, or when its new "down" votes start to count
+        because it has had time to recheck its anchors.
+        """
+        fresh = [agent for agent in self._agents.values() if agent.fresh]
+        doubts = [agent.doubted_until_mono for agent in fresh]
+        pending = [at for at in doubts if at > self._refreshed_mono]
+        return min([*(agent.until_mono for agent in fresh), *pending], default=None)
+
+    def views(self) -> tuple[AgentView, ...]:
+        return tuple(self._view(name, agent) for name, agent in self._agents.items())
+
+    def _view(self, name: str, agent: _AgentState) -> AgentView:
+        report = agent.report
+        return AgentView(
+            name=name,
+            fresh=agent.fresh,
+            suspect=agent.suspect and agent.fresh,
+            seen_mono=report.seen_mono if report else None,
+            report=report,
+            healthy=self._count_healthy(agent.votes) if agent.fresh else 0,
+            skew_s=agent.skew_s,
+            sentence=_describe_agent(name, agent),
+            votes=self._votes_of(agent) if agent.fresh else b"",
+            is_disregarded=agent.blind or abs(agent.skew_s or 0.0) > SKEW_S_MAX,
+        )
+
+    def _count_healthy(self, votes: bytes) -> int:
+        """Count the up votes, excluding anchors that are not also endpoints."""
+        return votes.count(UP) - sum(votes[index] == UP for index in self._non_endpoint_indexes)
+
+    def count(self, votes: Iterable[bytes]) -> VoteCount:
+        """Tally the ``votes`` that `refresh` returned into a majority state for each monitor."""
+        counted = count_votes(votes, len(self._monitors), len(self._agents))
+        return replace(counted, details=self.details())
+
+    def details(self) -> VoteDetails:
+        """Return an immutable snapshot of the fresh agents' votes and reports."""
+        fresh = [(a.votes, a.report) for a in self._agents.values() if a.fresh and a.report]
+        return VoteDetails(self._monitors, tuple(fresh))
+
+
+def _reason(report: Report, monitors: MonitorList, index: int) -> Reason | None:
+    """Return the agent's reason for a monitor, given its index in ``monitors``."""
+    place: int | None = index
+    if report.monitors is not monitors:
+        place = report.monitors.index_of.get(monitors.monitors[index])
+    return None if place is None else report.reasons.get(place)
+
+
+def _vote_bitmasks(votes: Iterable[bytes], table: bytes) -> list[int]:
+    """Return a bitmask for each agent, with a bit set for each vote that ``table`` selects.
+
+    Bitmasks avoid a slow loop over ten thousand monitors.
+    """
+    return [_to_bitmask(each, table) for each in votes]
+
+
+def _to_bitmask(votes: bytes, table: bytes) -> int:
+    return int.from_bytes(votes.translate(table))
+
+
+def _union_of_others(places: Sequence[int], own: int) -> int:
+    """Return the union of all bitmasks except the one at index ``own``."""
+    others = (place for i, place in enumerate(places) if i != own)
+    return reduce(or_, others, 0)
+
+
+def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
+    """Return a report's votes in the order of ``monitors``; those it lacks are unknown."""
+    if report.monitors is monitors or report.monitors == monitors:
+        return report.votes
+    theirs = report.monitors.index_of
+    places = (theirs.get(monitor) for monitor in monitors.monitors)
+    return bytes(UNKNOWN if place is None else report.votes[place] for place in places)
+
+
+def _describe_agent(name: str, agent: _AgentState) -> str:
+    """Describe an agent's state, including why it has no vote or is suspect."""
+    skew = agent.skew_s
+    if skew is not None and abs(skew) > SKEW_S_MAX:
+        return (
+            f"{name} is ignored, because its clock is {abs(skew):.0f} s "
+            f"{'behind' if skew > 0 else 'ahead of'} this host's"
+        )
+    if agent.report is None:
+        return f"{name} has not reported yet"
+    if agent.blind:
+        return f"{name} cannot reach any anchor, so its results are ignored"
+    if not agent.fresh:
+        return _why_not_fresh(name, agent.report, agent)
+    if agent.suspect:
+        what = "reports all endpoints down while other agents do not"
+        if not agent.sees_nothing:
+            what = "is the only agent that reports most endpoints down"
+        return (
+            f"{name} {what}: "
+            f"{_most_common_failure(agent.report) or 'its own network may be broken'}"
+        )
+    return f"{name} is reporting"
+
+
+def _most_common_failure(report: Report) -> str:
+    """Return the most common failure reason in a report, or ""."""
+    said = [one for index, one in report.reasons.items() if report.votes[index] == DOWN]
+    return "".join(str(one) for one, _ in Counter(said).most_common(1))
+
+
+def _why_not_fresh(name: str, report: Report, agent: _AgentState) -> str:
+    if report.sent_wall is None or agent.until_mono > report.arrived_mono:
+        return f"{name} is not reporting"
+    # The agent's reports arrive but have already expired, so "not reporting" would be misleading.
+    age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
+    when = (
+        f"already {age_s:.0f} s old on arrival"
+        if age_s > 0
+        else f"dated {-age_s:.0f} s in the future"
+    )
+    return f"{name} is ignored, because its latest report was {when}"
+
+
+_IS_UP = bytes(vote == UP for vote in range(256))
+_IS_DOWN = bytes(vote == DOWN for vote in range(256))
+_NOT_ZERO = re.compile(rb"[^\0]")
+
+
+@dataclass(frozen=True, slots=True)
+class VoteCount:
+    """The majority state and the up and down counts of every monitor, one byte each."""
+
+    states: bytes = b""
+    ups: bytes = b""
+    downs: bytes = b""
+    agents: int = 0
+    details: VoteDetails = field(default=VoteDetails(MonitorList(), ()), repr=False, compare=False)
+
+    def verdict(self, index: int) -> Verdict:
+        return _verdict(self.states[index], self.ups[index], self.downs[index], self.agents)
+
+    def has_result(self, index: int) -> bool:
+        """Return whether any agent reports a result for this monitor, even an inconclusive one."""
+        return bool(self.ups[index] or self.downs[index] or self.details.why_inconclusive(index))
+
+    def changed_since(self, older: VoteCount) -> Iterable[int]:
+        """Return the indexes of the monitors whose vote counts differ from those in ``older``.
+
+        If the number of agents has changed, all indexes are returned.
+        """
+        size = len(self.states)
+        if older.agents != self.agents:
+            return range(size)
+        if older.ups == self.ups and older.downs == self.downs:
+            return ()
+        # Compare as big integers, since a loop over ten thousand monitors would be too slow.
+        differs = int.from_bytes(self.ups) ^ int.from_bytes(older.ups[:size].ljust(size, b"\0"))
+        differs |= int.from_bytes(self.downs) ^ int.from_bytes(
+            older.downs[:size].ljust(size, b"\0")
+        )
+        return [found.start() for found in _NOT_ZERO.finditer(differs.to_bytes(size))]
+
+
+@cache
+def _verdict(state: int, ups: int, downs: int, agents: int) -> Verdict:
+    return Verdict(VOTE_WORDS[state], ups, downs, agents - ups - downs)
+
+
+@cache
+def _majority_table(vote: int, agents: int) -> bytes:
+    """Return a translation table from a vote count to ``vote`` if a majority, else unknown."""
+    return bytes(vote if count * 2 > agents else UNKNOWN for count in range(256))
+
+
+def count_votes(votes: Iterable[bytes], size: int, agents: int) -> VoteCount:
+    """Tally the fresh agents' votes, each ``size`` bytes, among ``agents`` configured agents.
+
+    Votes are one byte per monitor, so whole reports are added as big integers: 10,000 endpoints of
+    five agents take a few hundred microseconds. A byte cannot overflow, since there are fewer than
+    100 agents (`settings.AGENTS_MAX`).
+    """
+    ups = downs = 0
+    for one in votes:
+        ups += int.from_bytes(one.translate(_IS_UP), "little")
+        downs += int.from_bytes(one.translate(_IS_DOWN), "little")
+    up_lanes, down_lanes = ups.to_bytes(size, "little"), downs.to_bytes(size, "little")
+    up_states = int.from_bytes(up_lanes.translate(_majority_table(UP, agents)), "little")
+    down_states = int.from_bytes(down_lanes.translate(_majority_table(DOWN, agents)), "little")
+    states = (up_states | down_states).to_bytes(size, "little")
+    return VoteCount(states, up_lanes, down_lanes, agents)

@@ -1,0 +1,226 @@
+"""Holds the `Balancer` of every load balancer, and evaluates those whose inputs have changed."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Iterator
+
+from dnslb.decide.event_log_buffer import EventLogBuffer
+from dnslb.decide.health.removed_addresses import removed_endpoints
+from dnslb.decide.health.votes import AgentTracker, VoteCount
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.status import explanations
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.work_queues import DueTimes, WorkQueue
+from dnslb.model.current_time import Now
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import ChangeView
+
+_HEALTH_CHANGES_LOGGED_MAX = 20
+"""The maximum number of endpoint health changes that one controller pass logs.
+
+The failure of one shared server can change a thousand endpoints at once.
+"""
+_LOADBALANCER_WEIGHT = 4
+"""The fixed overhead of evaluating one load balancer, expressed as a number of endpoints."""
+_ENDPOINTS_PER_PASS = 300
+"""The most endpoints evaluated per pass, which bounds the delay for other events."""
+
+
+class BalancerSet:
+    """All of the controller's load balancers, and the queue of those that need evaluation."""
+
+    def __init__(
+        self, agents: AgentTracker, zones: ZoneRegistry, store: StoreClient, log: EventLogBuffer
+    ) -> None:
+        self._agents = agents
+        self._zones = zones
+        self._store = store
+        self._log = log
+        self.by_name: dict[str, Balancer] = {}
+        self.flapped: dict[str, None] = {}
+        """The names of the load balancers in which an address has flapped, as an ordered set."""
+        self.queue = WorkQueue(zones.has_addresses, zones.of_owner)
+        """The load balancers to evaluate as soon as possible."""
+        self.due = DueTimes()
+        """When each load balancer must be evaluated again, even if none of its inputs change."""
+        self.vote_count = VoteCount()
+        # The agents' votes from which ``vote_count`` was computed; None forces a new count.
+        self._votes: list[bytes] | None = None
+        # The names of the load balancers that use each monitor, by monitor index.
+        self._names_by_monitor: list[list[str]] = []
+
+    def evaluate_soon(self, names: Iterable[str]) -> None:
+        """Queue the named load balancers for evaluation, ignoring names that are not configured."""
+        self.queue.add(name for name in names if name in self.by_name)
+
+    def rebuild(self, settings: Settings, *, is_alike: bool) -> Iterator[None]:
+        """Create, update and remove `Balancer` objects to match the current settings.
+
+        ``is_alike`` is true if no setting changed apart from the load balancers. In that case, a
+        load balancer that is unchanged and idle is not evaluated again.
+        """
+        old, self.by_name = self.by_name, {}
+        monitors = settings.monitors
+        self._names_by_monitor = [[] for _ in monitors.monitors]
+        changed: list[str] = []
+        for lb, indexes in zip(settings.loadbalancers, settings.indexes, strict=True):
+            balancer = old.get(lb.name)
+            if balancer is None:
+                balancer = Balancer(lb, indexes)
+                changed.append(lb.name)
+            elif (
+                balancer.reconfigure(lb, indexes)
+                or not (is_alike and balancer.is_idle)
+                or lb.name in self.queue
+                # Always evaluate load balancers that use auto-detected checks or discovery, because
+                # changes to other names can affect them.
+                or lb.visits.servers
+                or lb.sources
+                or lb.removed
+            ):
+                changed.append(lb.name)
+            balancer.zone = self._zones.of_owner.get(lb.name)
+            self.by_name[lb.name] = balancer
+            for index in {*indexes, *(monitors.index_of[one.monitor] for one in lb.removed)}:
+                self._names_by_monitor[index].append(lb.name)
+            yield
+        self.flapped = {name: None for name in self.flapped if name in self.by_name}
+        self.due.clear()
+        self.queue.clear()
+        self.queue.add(changed)
+        self._votes = None
+
+    def are_removed_checks_outdated(self, names: Iterable[str]) -> bool:
+        """Return whether a removed address of these names has left DNS, or stays unchecked."""
+        for name in names:
+            lb, desired = self.by_name[name].lb, self.by_name[name].desired
+            staying = {*desired.addresses, *(one.address for one in lb.removed)}
+            staying.intersection_update(self._store.owned_addresses(name) or ())
+            if removed_endpoints(lb, lb, staying) != lb.removed:
+                return True
+        return False
+
+    def restore_flaps(self, now: Now) -> None:
+        """Restore the flap damping of each address from the stored state."""
+        if not self.by_name:
+            return
+        for (lb, address), flaps in self._store.pop_flaps().items():
+            balancer = self.by_name.get(lb)
+            if balancer is not None and address in balancer.dampers:
+                balancer.dampers[address].restore(flaps, self._store.guard_age_s(now), now.mono)
+
+    def discount_stall(self, seconds: float, now: Now) -> None:
+        """Exclude an event loop stall of ``seconds`` from all running `down-after` timers."""
+        for balancer in self.by_name.values():
+            if balancer.is_dying:
+                balancer.discount_stall(seconds, now)
+
+    def count_votes(self, now: Now) -> None:
+        """Count the votes of the fresh reports, and queue the load balancers that they affect.
+
+        A changed failure reason also queues a load balancer, because the status shows the reason.
+        """
+        votes, turned = self._agents.refresh(now)
+        for sentence in turned:
+            self._log.log("agent", f"agent {sentence}", now)
+        reworded = self._agents.pop_changed_reasons()
+        if votes == self._votes and not reworded:
+            return
+        self._votes = votes
+        before, self.vote_count = self.vote_count, self._agents.count(votes)
+        changed = {*self.vote_count.changed_since(before), *reworded}
+        self.queue.add({name for index in changed for name in self._names_by_monitor[index]})
+
+    def evaluate(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
+        """Evaluate as many queued load balancers as fit into one pass, and return their names."""
+        self.queue.add(self.due.pop_due(now.mono))
+        names: list[str] = []
+        turned: list[tuple[str, str]] = []
+        has_other_living = False
+        room = _ENDPOINTS_PER_PASS
+        while self.queue and room > 0:
+            name = self.queue.take()
+            names.append(name)
+            balancer = self.by_name[name]
+            room -= len(balancer.indexes) + _LOADBALANCER_WEIGHT
+            living = balancer.living
+            turned += [(name, text) for text in self._evaluate_one(balancer, now, reads_zones)]
+            has_other_living |= balancer.living != living
+            yield
+        turned.sort(key=lambda turn: turn[0])
+        for name, text in turned[:_HEALTH_CHANGES_LOGGED_MAX]:
+            self._log.log("verdict", text, now, lb=name)
+        if (more := len(turned) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
+            self._log.log(
+                "verdict", f"{explanations.plural(more, 'more endpoint')} changed state", now
+            )
+        if has_other_living:
+            self._log.count("living_changes")
+        return names
+
+    def _evaluate_one(self, balancer: Balancer, now: Now, reads_zones: bool) -> list[str]:
+        """Evaluate one load balancer, and describe each endpoint whose health changed."""
+        name = balancer.lb.name
+        self.due.put(name, float("inf"))
+        ours = self._store.owned_addresses(name)
+        published = self._published_addresses(name, ours, reads_zones)
+        balancer.unserved = self._zones.not_served_reason(name) if reads_zones else ""
+        stored_ttl, was_raised = self._store.owned_ttl(name)
+        balancer.ttl = (self._zones.ttl(name) if reads_zones else None) or stored_ttl
+        balancer.owned_ttl = stored_ttl
+        balancer.ttl_is_minimum = was_raised and balancer.ttl == stored_ttl
+        if balancer.frozen is not None:
+            balancer.freeze(balancer.frozen, published)
+            return []
+        if reads_zones and published is not None:
+            self._store.decisions.remember_empty_sources(balancer.lb, (*published, *(ours or ())))
+        balancer.empty_sources = self._store.decisions.remembered.empty_sources(name)
+        try:
+            operator, outages = self._store.operator, self._store.decisions.guard.outages
+            balancer.evaluate(self.vote_count, operator, published, ours or (), outages, now)
+        except Exception as e:  # noqa: BLE001  the boundary of safety.md 4.8
+            sentence = f"its evaluation failed, which is a bug in dnslb ({type(e).__name__})"
+            balancer.freeze(sentence, published)
+            self._log.count("frozen")
+            self._log.log(
+                "frozen",
+                f"{name} cannot fail over, because dnslb has stopped updating it: {sentence}: {e}",
+                now,
+            )
+            return []
+        if balancer.due_mono is not None:
+            self.due.put(name, balancer.due_mono)
+        if balancer.flaps:
+            self.flapped[name] = None
+        else:
+            self.flapped.pop(name, None)
+        turned, balancer.turned = balancer.turned, []
+        return turned
+
+    def _published_addresses(
+        self, name: str, ours: tuple[str, ...] | None, reads_zones: bool
+    ) -> tuple[str, ...] | None:
+        """Return the addresses in DNS at ``name``, as last read or written; None if unknown.
+
+        A follower does not read zones, so it uses ``ours``: the addresses that the leader stored.
+        """
+        read = self._zones.published(name)
+        if reads_zones and self._zones.are_records_gone(name):
+            return None
+        return read if read is not None and (reads_zones or ours is None) else ours
+
+    def failing_for_s(self, change: ChangeView, now: Now) -> float | None:
+        """Return the time since the first failed check of the addresses that a change withdraws."""
+        balancer = self.by_name.get(change.key.name)
+        if change.cause != "health" or balancer is None or balancer.view is None:
+            return None
+        down_since = balancer.view.down_since
+        gone = (down_since.keys() & change.before).difference(change.after)
+        if not gone:
+            return None
+        monitors = (one.monitor for one in balancer.lb.endpoints if one.address in gone)
+        reported = (at for at in map(self._agents.first_failure_mono, monitors) if at is not None)
+        # If no agent reported when its check first failed, use the time of the down vote.
+        by_votes_s = now.wall - min(down_since[address] for address in gone)
+        return max(now.mono - min(reported, default=now.mono - by_votes_s), 0.0)

@@ -1,0 +1,55 @@
+"""Counts the addresses of each site, and detects a failed site that may be withdrawn entirely."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+from dnslb.decide.selection.desired import AddressCandidate
+from dnslb.model.balancers.loadbalancer import share_of
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import Member
+from dnslb.model.views.status import SiteCounts
+
+
+def count_by_site(
+    sites: Mapping[str, str], candidates: Iterable[AddressCandidate]
+) -> Mapping[str, SiteCounts]:
+    """Count a load balancer's addresses per site; ``sites`` maps addresses to their sites."""
+    found: dict[str, SiteCounts] = {}
+    for c in candidates if sites else ():
+        if (site := sites.get(c.address)) is not None:
+            total, living, dead, published = found.get(site, SiteCounts())
+            is_dead = not (c.lives or c.unsure or c.is_taken_out)
+            found[site] = SiteCounts(
+                total + 1, living + c.lives, dead + is_dead, published + c.published
+            )
+    return found
+
+
+class SiteLosses:
+    """Counts each site's withdrawals in the guard's window, including those now planned.
+
+    The failure of one site is an ordinary event, so its addresses are exempt from the withdrawal
+    limit. If a second site has also lost more than `max-withdraw-total` of its addresses, the
+    agents may be wrong, and no site is exempt (`safety.md` 4.4). Endpoints without a site count as
+    one more site, which is never exempt.
+    """
+
+    def __init__(self, settings: Settings, lost: set[Member]) -> None:
+        self._settings = settings
+        self._lost = lost
+
+    def add(self, members: Iterable[Member]) -> None:
+        self._lost.update(members)
+
+    def failed_site(self) -> str | None:
+        """Return the site that is exempt from the withdrawal limit, or None."""
+        sizes, share = self._settings.site_sizes, self._settings.guard.max_withdraw_total
+        lost = Counter(map(self._settings.site_of, self._lost))
+        worst = max(sorted(lost), key=lost.__getitem__, default="")
+        others = sizes.keys() - {worst}
+        if not (worst and others and share > 0):
+            return None
+        stands = all(lost[site] <= share_of(share, sizes[site]) for site in others)
+        return worst if stands else None

@@ -1,0 +1,250 @@
+"""Maintains the list of active alerts, and the time at which each one began.
+
+Nothing here affects DNS. There can be thousands of names and zones, so the alerts of each are
+rebuilt only when it changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import chain, islice
+from types import MappingProxyType
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.decide.selection.balancer import find_pause
+from dnslb.decide.status.alerts import readiness, wording
+from dnslb.decide.status.alerts.outage_grouping import OutageGrouper
+from dnslb.decide.writes.change_status_tracker import ChangeHistory
+from dnslb.decide.zones.failure_backoff import FailureStreak
+from dnslb.decide.zones.work_queues import DueTimes
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.current_time import Now
+from dnslb.model.operator_commands import Pause
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import LoadBalancerView, StatusAlert, alert_sort_key
+
+_ALERTS_PER_KIND_MAX = 100
+"""The maximum number of alerts of one kind that are listed individually."""
+
+
+class AlertList:
+    """Collects the alerts of all load balancers, zones and held changes into one sorted list."""
+
+    def __init__(self) -> None:
+        # When each failing zone's alert escalates to critical.
+        self.zones_due = DueTimes()
+        self._balancer_alerts = _AlertIndex()
+        self._auto_check_alerts = _AlertIndex()
+        self._zones = _AlertIndex()
+        self._failing_zones: dict[str, dict[str, FailureStreak]] = {}
+        """The failing zones of each provider, with the oldest failure first."""
+        self._unwritable_zones: set[str] = set()
+        """The zones with a failure that affects all their names."""
+        self._outage_grouper = OutageGrouper()
+        self._readiness_alerts = readiness.ReadinessAlerts()
+        self._held_alerts_basis: object = None
+        self._held_alerts: list[StatusAlert] = []
+        self._outages_basis: object = None
+        self._with_outages: list[StatusAlert] = []
+        self._firing_since_wall: dict[tuple[str, str], float] = {}
+        self._undated_alerts: list[StatusAlert] = []
+        self._listed: tuple[StatusAlert, ...] = ()
+
+    def update_load_balancer(
+        self, name: str, view: LoadBalancerView | None, settings: Settings
+    ) -> None:
+        """Replace the alerts of a load balancer, or remove them if ``view`` is None."""
+        self._balancer_alerts.put(
+            name, () if view is None else wording.load_balancer_alerts(view, settings)
+        )
+        self._outage_grouper.put(name, view)
+
+    def update_check_detection(self, name: str, note: tuple[str, str] | None) -> None:
+        """Set or clear the alert about the auto-detected check of a name.
+
+        ``note`` is the alert's text and its next step, or None if there is no problem.
+        """
+        self._auto_check_alerts.put(
+            name, () if note is None else (wording.check_detection_alert(name, *note),)
+        )
+
+    def update_zone(
+        self,
+        name: str,
+        zone: ZoneState | None,
+        planned: Sequence[StatusAlert],
+        settings: Settings,
+        now: Now,
+    ) -> None:
+        """Replace the alerts of a zone, or remove them if ``zone`` is None.
+
+        ``planned`` has the planner's alerts about names in the zone that it leaves unchanged.
+        """
+        provider = settings.provider_of(name)
+        trouble = None if zone is None else zone.current_failure
+        for known, failing in self._failing_zones.items():
+            if trouble is None or known != provider.name:
+                failing.pop(name, None)
+        if trouble is not None:
+            self._failing_zones.setdefault(provider.name, {})[name] = trouble
+        is_unwritable = zone is not None and trouble is not None and not zone.refused_names
+        if is_unwritable != (name in self._unwritable_zones):
+            self._unwritable_zones ^= {name}
+            self._outages_basis = None
+        rows: list[StatusAlert] = []
+        if zone is not None:
+            rows += wording.zone_failure_alerts(zone, provider.name, now)
+            if rows and (left_s := wording.escalates_in_s(zone, now)) > 0:
+                self.zones_due.put(name, now.mono + left_s)
+            if provider.unverified is None:
+                rows += wording.propagation_alerts(zone, provider.kind)
+            rows += planned
+        rows += self._readiness_alerts.alerts(name, zone, settings)
+        self._zones.put(name, rows)
+        self._outage_grouper.put_served(name, () if zone is None else zone.answered)
+        self._outage_grouper.put_unconfirmed(name, zone.unconfirmed_addresses() if zone else {})
+
+    def update(
+        self,
+        others: Iterable[StatusAlert],
+        history: ChangeHistory,
+        settings: Settings,
+        now: Now,
+        *,
+        pauses: Mapping[str, Pause] = MappingProxyType({}),
+        waits_for_agents: bool,
+        is_starting: bool = False,
+    ) -> tuple[StatusAlert, ...]:
+        """Return all active alerts, sorted by severity and then by age.
+
+        ``others`` has the alerts that are not about names, zones or held changes. While
+        ``waits_for_agents`` is true, agents may just be starting, so unknown health is only
+        informational. While ``is_starting`` is true it is normal, and raises no alert.
+        """
+        visitors = self._auto_check_alerts.listed()
+        noted = {row.subject for row in visitors}
+        names = [
+            r
+            for r in self._balancer_alerts.listed()
+            if r.kind != Kind.UNKNOWN or not (is_starting or r.subject in noted)
+        ]
+        if waits_for_agents:
+            names = [r._replace(severity="info") if r.kind == Kind.UNKNOWN else r for r in names]
+        others = [*others, *wording.provider_failure_alerts(self._failing_zones, now)]
+        if (disputed := self._balancer_alerts.count(Kind.DISAGREEMENT)) > 1:
+            others.append(wording.disagreements_alert(disputed))
+        if settings.providers:
+            others += self._held_change_alerts(history, settings)
+        rows = [
+            *names,
+            *visitors,
+            *self._zones.listed(),
+            *_limit_per_kind(others, self._firing_since_wall),
+        ]
+        # Regroup the alerts by outage only if an input has changed. Grouping is expensive, and
+        # thousands of DNS changes may await approval for hours.
+        basis = (self._outage_grouper.revision, history.revision, settings.guard, pauses, rows)
+        if basis != self._outages_basis:
+            self._outages_basis = basis
+            self._with_outages = self._outage_grouper.add_outage_alerts(
+                rows, history.held, settings, partial(self._why_not_updated, pauses, settings)
+            )
+        return self._with_start_times(self._with_outages, now)
+
+    def _why_not_updated(
+        self, pauses: Mapping[str, Pause], settings: Settings, view: LoadBalancerView
+    ) -> str:
+        """Return why a load balancer's records cannot be updated now, or "" if they can."""
+        if view.zone is None:
+            return ""
+        if find_pause(pauses, view.zone, view.name, settings.provider_of(view.zone).name):
+            return "DNS updates are paused"
+        return "dnslb cannot update the zone" if view.zone in self._unwritable_zones else ""
+
+    def _held_change_alerts(self, history: ChangeHistory, settings: Settings) -> list[StatusAlert]:
+        """Return the alerts for held changes, cached until the history or settings change."""
+        basis = (history.revision, settings)
+        if basis != self._held_alerts_basis:
+            self._held_alerts_basis = basis
+            self._held_alerts = wording.held_change_alerts(history.held.values(), settings)
+        return self._held_alerts
+
+    def _with_start_times(self, rows: list[StatusAlert], now: Now) -> tuple[StatusAlert, ...]:
+        """Return the alerts in order, each dated by when its kind and subject first appeared."""
+        if rows == self._undated_alerts:
+            return self._listed
+        self._undated_alerts = rows
+        before, self._firing_since_wall = self._firing_since_wall, {}
+        listed = []
+        for row in rows:
+            key = (row.kind, row.subject)
+            since_wall = self._firing_since_wall.setdefault(key, before.get(key, now.wall))
+            listed.append(row._replace(since_wall=since_wall))
+        self._listed = tuple(sorted(listed, key=alert_sort_key))
+        return self._listed
+
+
+class _AlertIndex:
+    """An index of alerts by kind and by owner, which is the load balancer or zone that they
+    concern.
+
+    It finds the alerts to list without scanning thousands of owners.
+    """
+
+    def __init__(self) -> None:
+        self._kinds_by_owner: dict[str, tuple[str, ...]] = {}
+        self._rows: dict[str, dict[str, list[StatusAlert]]] = {}
+
+    def put(self, owner: str, rows: Iterable[StatusAlert]) -> None:
+        """Replace all alerts of the load balancer or zone ``owner``."""
+        found: dict[str, list[StatusAlert]] = {}
+        for row in rows:
+            found.setdefault(row.kind, []).append(row)
+        for kind in self._kinds_by_owner.pop(owner, ()):
+            if kind not in found:
+                del self._rows[kind][owner]
+        if found:
+            self._kinds_by_owner[owner] = tuple(found)
+        for kind, alike in found.items():
+            self._rows.setdefault(kind, {})[owner] = alike
+
+    def count(self, kind: str) -> int:
+        """Return how many load balancers or zones have an alert of this kind."""
+        return len(self._rows.get(kind, ()))
+
+    def listed(self) -> list[StatusAlert]:
+        """Return the alerts to show, limited to `_ALERTS_PER_KIND_MAX` load balancers or zones per
+        alert kind.
+
+        If a kind has more, one extra alert gives the number that were left out.
+        """
+        listed: list[StatusAlert] = []
+        for rows in self._rows.values():
+            listed += chain.from_iterable(islice(rows.values(), _ALERTS_PER_KIND_MAX))
+            if len(rows) > _ALERTS_PER_KIND_MAX:
+                last = next(reversed(rows.values()))[-1]
+                listed.append(wording.overflow_alert(last, len(rows) - _ALERTS_PER_KIND_MAX))
+        return listed
+
+
+def _limit_per_kind(
+    rows: Iterable[StatusAlert], shown: Container[tuple[str, str]]
+) -> list[StatusAlert]:
+    """Return at most `_ALERTS_PER_KIND_MAX` alerts of each kind, plus one alert that counts the
+    rest.
+
+    ``shown`` has the kind and subject of the alerts that were listed last time. They take priority,
+    because an alert that leaves the list is logged as resolved.
+    """
+    kinds: dict[str, list[StatusAlert]] = {}
+    for row in rows:
+        kinds.setdefault(row.kind, []).append(row)
+    listed: list[StatusAlert] = []
+    for alike in kinds.values():
+        if len(alike) > _ALERTS_PER_KIND_MAX:
+            alike.sort(key=lambda row: (row.kind, row.subject) not in shown)
+        listed += alike[:_ALERTS_PER_KIND_MAX]
+        if len(alike) > _ALERTS_PER_KIND_MAX:
+            listed.append(wording.overflow_alert(alike[-1], len(alike) - _ALERTS_PER_KIND_MAX))
+    return listed

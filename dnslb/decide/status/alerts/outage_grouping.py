@@ -1,0 +1,323 @@
+"""Groups endpoints that failed at about the same time into outages, across all names.
+
+The operator then gets one alert per outage instead of one per effect. Updates are incremental,
+because thousands of names can fail within a second. The result is deterministic.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect, insort
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from itertools import chain, count, islice
+from operator import attrgetter
+from typing import NamedTuple
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.status.alerts.outage import (
+    OUTAGE_GAP_S,
+    AddressStatus,
+    DnsStatus,
+    HeldWithdrawals,
+    Outage,
+)
+from dnslb.decide.status.alerts.outage_text import Blocker, build_outage_alert
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import (
+    MORE,
+    DownAddress,
+    LoadBalancerView,
+    Severity,
+    StatusAlert,
+    worst_severity,
+)
+
+_OUTAGE_ALERTS_MAX = 100
+"""The maximum number of outages that get a summary alert, newest first.
+
+Older outages appear only as the alerts of the load balancers that they affect.
+"""
+_first = attrgetter("first_mono")
+
+_KEPT_BY_RULE: Mapping[str, DnsStatus] = {
+    "keep": "all-down",
+    "all": "all-down",
+    "min-published": "min-published",
+    "recovery": "recovery",
+}
+
+
+class _FailedAddress(NamedTuple):
+    """A failed address of one load balancer, and the outage that it belongs to."""
+
+    outage: Outage
+    was_published: bool
+    """Whether the address was in DNS when it failed."""
+    endpoints: int
+
+
+_NOTHING_HELD = HeldWithdrawals()
+
+
+class OutageGrouper:
+    """Tracks all failed addresses, assigns each to an outage, and builds the outage alerts."""
+
+    def __init__(self) -> None:
+        # Incremented on every change, so that callers can cache the alerts.
+        self.revision = 0
+        self._failed_addresses: dict[str, dict[str, _FailedAddress]] = {}
+        self._views: dict[str, LoadBalancerView] = {}
+        self._endpoint_count = 0
+        self._outages: list[Outage] = []
+        """The current outages, sorted by the time of their first failure."""
+        self._subjects: set[str] = set()
+        self._served: dict[str, dict[str, set[str]]] = {}
+        """By zone and name, the addresses that name servers return while one of them lags."""
+        self._unconfirmed: dict[str, dict[str, set[str]]] = {}
+        """By zone and name, the addresses of the writes whose outcome is not known."""
+
+    def put_served(self, zone: str, answered: Iterable[tuple[RRsetKey, Iterable[str]]]) -> None:
+        """Record what a zone's name servers return for the RRsets on which one of them lags."""
+        served: dict[str, set[str]] = {}
+        for key, addresses in answered:
+            served.setdefault(key.name, set()).update(addresses)
+        self._replace_zone(self._served, zone, served)
+
+    def put_unconfirmed(self, zone: str, addresses: dict[str, set[str]]) -> None:
+        """Record, by name, the addresses that unconfirmed writes may have added to a zone."""
+        self._replace_zone(self._unconfirmed, zone, addresses)
+
+    def _replace_zone(
+        self, by_zone: dict[str, dict[str, set[str]]], zone: str, addresses: dict[str, set[str]]
+    ) -> None:
+        """Replace a zone's entry in ``by_zone``, and regroup the names that this affects."""
+        before = by_zone.pop(zone, {})
+        if addresses:
+            by_zone[zone] = addresses
+        for name in before | addresses:
+            if name in self._failed_addresses and before.get(name) != addresses.get(name):
+                self._regroup(name, self._views[name])
+
+    def put(self, name: str, view: LoadBalancerView | None) -> None:
+        """Update the failed addresses of a load balancer, or remove it if ``view`` is None."""
+        before = self._views.pop(name, None)
+        if view is not None:
+            self._views[name] = view
+        if _change_key(before) == _change_key(view):
+            return
+        self._endpoint_count += (0 if view is None else view.total) - (
+            0 if before is None else before.total
+        )
+        self._regroup(name, view)
+
+    def _regroup(self, name: str, view: LoadBalancerView | None) -> None:
+        """Assign a load balancer's failed addresses to outages, each with its DNS status."""
+        self.revision += 1
+        deaths = () if view is None else view.deaths
+        zone = "" if view is None else view.zone or ""
+        served = self._served.get(zone, {}).get(name, ())
+        unconfirmed = self._unconfirmed.get(zone, {}).get(name, ())
+        known = self._failed_addresses.pop(name, {})
+        dead: dict[str, _FailedAddress] = {}
+        losses: dict[Outage, list[AddressStatus]] = {}
+        for death in deaths:
+            one = known.get(death.address)
+            if one is not None and one.outage.covers_time(death.at_mono):
+                outage, was_published = one.outage, one.was_published
+            else:
+                outage, was_published = self._find_or_create_outage(name, death), death.published
+            dead[death.address] = _FailedAddress(outage, was_published, death.endpoints)
+            fate = _dns_status(death, view, served, unconfirmed, was_published=was_published)
+            loss = AddressStatus(fate, death.site, death.address, death.endpoints)
+            losses.setdefault(outage, []).append(loss)
+        if dead:
+            self._failed_addresses[name] = dead
+        is_down = view is not None and view.state == "down"
+        for outage in dict.fromkeys([*(one.outage for one in known.values()), *losses]):
+            outage.put(name, losses.get(outage, []), down=is_down)
+            if not outage.names:
+                self._outages.remove(outage)
+                self._subjects.remove(outage.subject)
+
+    def _find_or_create_outage(self, name: str, death: DownAddress) -> Outage:
+        """Return the outage that a failed address belongs to, creating one if necessary."""
+        mono = death.at_mono
+        if place := bisect(self._outages, mono + OUTAGE_GAP_S, key=_first):
+            outage = self._outages[place - 1]
+            if outage.covers_time(mono):
+                outage.newest_mono = max(outage.newest_mono, mono)
+                return outage
+        subject = next(
+            s for s in _subject_candidates(name, death.address) if s not in self._subjects
+        )
+        outage = Outage(subject, mono, mono)
+        self._subjects.add(subject)
+        insort(self._outages, outage, key=_first)
+        return outage
+
+    # ------------------------------------------------------------------------------------ alerts
+
+    def add_outage_alerts(
+        self,
+        rows: Iterable[StatusAlert],
+        held: Mapping[str, HeldChange],
+        settings: Settings,
+        blocker: Blocker,
+    ) -> list[StatusAlert]:
+        """Return the alerts in ``rows``, preceded by one alert for each of the newest outages.
+
+        Alerts that are effects of an outage are marked as part of it, and the outage gets the
+        highest of their severities. So is an outage that a later outage's alert fully describes.
+        ``held`` has the held changes by id.
+        """
+        waiting = self._held_by_outage(held.values())
+        newest = [*islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)]
+        outages = [
+            build_outage_alert(
+                self._as_reported(outage),
+                waiting.get(outage, _NOTHING_HELD),
+                self._views,
+                self._endpoint_count,
+                settings=settings,
+                blocker=blocker,
+            )
+            for outage in newest
+        ]
+        # An outage with held withdrawals stays apart, because its alert has the approve command.
+        covered_by = {o.subject: self._covering_outage(o) for o in newest if o not in waiting}
+        severities: dict[str, Severity] = {one.subject: "info" for one in outages}
+        parts: dict[str, set[str | None]] = {}
+        listed = []
+        for row in rows:
+            subject = self._causing_outage(row, held)
+            of_kind = parts.setdefault(row.kind, set())
+            if row.subject == MORE and len(of_kind) == 1:
+                (subject,) = of_kind
+            subject = subject if subject in severities else None
+            of_kind.add(subject)
+            if subject is not None:
+                row = row._replace(part_of=covered_by.get(subject) or subject)  # noqa: PLW2901
+                severities[subject] = worst_severity((severities[subject], row.severity))
+            listed.append(row)
+        outages = [
+            one._replace(severity=severities[one.subject], part_of=covered_by.get(one.subject))
+            for one in outages
+        ]
+        return [*outages, *listed]
+
+    def _covering_outage(self, outage: Outage) -> str | None:
+        """Return the subject of the later outage that took down all names of this one, or None."""
+        if len(outage.down) < len(outage.names) or self._names_shared(outage) != [*outage.down]:
+            return None
+        subjects = {self._newest_outage(name) for name in outage.down}
+        return subjects.pop() if len(subjects) == 1 and outage.subject not in subjects else None
+
+    def _names_shared(self, outage: Outage) -> list[str]:
+        """Return the outage's names that are down and also have failures in other outages."""
+        return [n for n in outage.down if len(outage.names[n]) < len(self._failed_addresses[n])]
+
+    def _as_reported(self, outage: Outage) -> Outage:
+        """Return the failures that an outage's alert describes.
+
+        Only the newest outage of a name reports that it is down, and then includes the name's
+        earlier failures.
+        """
+        if not (shared := self._names_shared(outage)):
+            return outage
+        reported = outage.restricted_to(outage.names)
+        for name in shared:
+            if self._newest_outage(name) != outage.subject:
+                del reported.down[name]
+                continue
+            outages = dict.fromkeys(one.outage for one in self._failed_addresses[name].values())
+            reported.put(name, [loss for one in outages for loss in one.names[name]], down=True)
+            reported.newest_mono = reported.first_mono  # Its duration omits the earlier failures.
+        return reported
+
+    def _causing_outage(self, row: StatusAlert, held: Mapping[str, HeldChange]) -> str | None:
+        """Return the subject of the outage that caused this alert, or None."""
+        match row.kind:
+            case Kind.ALL_DOWN | Kind.DEGRADED | Kind.FAMILY_DOWN:
+                return self._newest_outage(row.subject)
+            case Kind.SITE_DOWN | Kind.SITE_DEGRADED:
+                return next(
+                    (o.subject for o in reversed(self._outages) if row.subject in o.sites), None
+                )
+            case Kind.HELD_WITHDRAWAL:
+                question = held.get(row.subject)
+                return question and self._newest_outage(question.lb, question.addresses)
+            case Kind.FAILOVER_BLOCKED if row.facts and row.facts.held:
+                change = held.get(row.facts.held[0])
+                if change is not None and change.kind == "withdrawal":
+                    return self._newest_outage(change.lb, change.addresses)
+        return None
+
+    def _newest_outage(self, name: str, addresses: Collection[str] = ()) -> str | None:
+        """Return the subject of the newest outage that affects the load balancer ``name``.
+
+        If ``addresses`` is not empty, only outages of those addresses count.
+        """
+        dead = self._failed_addresses.get(name, {})
+        found = [one.outage for a, one in dead.items() if not addresses or a in addresses]
+        return max(found, key=_first).subject if found else None
+
+    def _held_by_outage(self, held: Iterable[HeldChange]) -> dict[Outage, HeldWithdrawals]:
+        """Return, for each outage, its withdrawals that await approval or were rejected."""
+        waiting: dict[Outage, HeldWithdrawals] = {}
+        for question in held:
+            if question.kind != "withdrawal":
+                continue
+            dead = self._failed_addresses.get(question.lb, {})
+            for one in [dead[a] for a in question.addresses if a in dead]:
+                ours = waiting.setdefault(one.outage, HeldWithdrawals())
+                if question.dropped_by is not None:
+                    ours.rejected[question.lb] += one.endpoints
+                    continue
+                if not ours.ids or ours.ids[-1] != question.id:
+                    ours.ids.append(question.id)
+                    ours.changes[question.lb] += 1
+                ours.held[question.lb] += one.endpoints
+        return waiting
+
+
+def _subject_candidates(name: str, address: str) -> Iterator[str]:
+    """Yield possible alert subjects for a new outage, in order of preference.
+
+    They name the first failed address, so the subject stays the same when the outage grows.
+    """
+    of = f"{address} of {name}"
+    return chain((address, of), (f"{of} ({number})" for number in count(2)))
+
+
+def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
+    """Return the parts of a load balancer's status that outage alerts depend on.
+
+    Callers compare two results to find out whether the alerts need an update.
+    """
+    if view is None:
+        return ()
+    counts = (view.living, view.total, view.state)
+    dns = (view.published, view.desired, view.rule, view.unserved, view.families_lost)
+    return (view.deaths, *counts, view.deaths and (*dns, view.failure, view.overridden_up))
+
+
+def _dns_status(
+    death: DownAddress,
+    view: LoadBalancerView | None,
+    served: Container[str],
+    unconfirmed: Container[str],
+    *,
+    was_published: bool,
+) -> DnsStatus:
+    if view is None or view.published is None:
+        return "unknown"
+    if not death.published:
+        if death.address in served:
+            return "served"
+        if death.address in unconfirmed:
+            return "unknown"
+        return "withdrawn" if was_published else "absent"
+    if view.rule in _KEPT_BY_RULE and death.address in view.desired:
+        return _KEPT_BY_RULE[view.rule]
+    return "published"

@@ -1,0 +1,76 @@
+"""Builds the readiness check's alerts: names that cannot fail over, with cause and fix."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+
+from dnslb.decide.status.explanations import join_limited
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import NOT_READY, AlertFacts, StatusAlert
+
+CAUSES_MAX = 10
+"""The maximum number of failover problems that get an alert per zone.
+
+Without a limit, each of thousands of names could raise its own alert.
+"""
+_RECHECK_ADVICE = "once the cause is fixed, run dnslbctl sync to check again"
+
+
+class ReadinessAlerts:
+    """Caches each zone's readiness alerts until its blockers or the configuration change."""
+
+    def __init__(self) -> None:
+        self._built: dict[str, tuple[object, Settings, list[StatusAlert], frozenset[str]]] = {}
+
+    def alerts(self, name: str, zone: ZoneState | None, settings: Settings) -> list[StatusAlert]:
+        """Return the alerts of the zone ``name``; ``zone`` is None if it is no longer managed."""
+        if zone is None or not (zone.blockers or zone.proxied):
+            self._built.pop(name, None)
+            return []
+        built = self._built.get(name)
+        if (
+            built is None
+            or built[0] is not zone.blockers
+            or built[1] is not settings
+            or built[3] is not zone.proxied
+        ):
+            rows = _alerts(name, zone.all_blockers(settings), settings.by_name)
+            built = self._built[name] = zone.blockers, settings, rows, zone.proxied
+        return built[2]
+
+
+def names_by_blocker(
+    blockers: Mapping[RRsetKey, Blocker], names: Container[str]
+) -> dict[Blocker, list[str]]:
+    """Group the blocked load balancers among ``names`` by blocker, in alphabetical order."""
+    groups: dict[Blocker, dict[str, None]] = {}
+    for key in sorted(blockers):
+        if key.name in names:
+            groups.setdefault(blockers[key], {})[key.name] = None
+    return {blocker: list(blocked) for blocker, blocked in groups.items()}
+
+
+def _alerts(
+    zone: str, blockers: Mapping[RRsetKey, Blocker], configured: Container[str]
+) -> list[StatusAlert]:
+    """Return one critical alert for each cause. Its subject is the first name with that cause."""
+    groups = list(names_by_blocker(blockers, configured).items())
+    rows: dict[str, StatusAlert] = {}
+    for blocker, names in groups[:CAUSES_MAX]:
+        text = f"{join_limited(names, 3)} cannot fail over: {blocker.cause}"
+        # Each alert needs a unique subject. A name appears twice if its A and AAAA records are
+        # blocked for different reasons, so the second alert gets a suffix.
+        subject = f"{names[0]} AAAA" if names[0] in rows else names[0]
+        step, facts = blocker.fix or _RECHECK_ADVICE, AlertFacts(provider_error=blocker.cause)
+        if len(names) > 1:
+            facts = facts._replace(shown_subject=join_limited(names, 2))
+        rows[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step, facts)
+    if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
+        text = f"more names in zone {zone} cannot fail over: {join_limited(rest, 3)}"
+        step = "run 'dnslb check provider --config FILE' to list every cause"
+        subject = f"{zone} (more)"
+        rows[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step)
+    return list(rows.values())

@@ -1,0 +1,426 @@
+"""Formats the text that explains health states, changes and lagging servers to operators.
+
+Nothing here affects DNS.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from sys import intern
+
+from dnslb.api.text import (
+    is_or_are as is_or_are,  # noqa: PLC0414
+    join_limited as join_limited,  # noqa: PLC0414
+    plural as plural,  # noqa: PLC0414
+)
+from dnslb.decide.health.votes import VoteDetails
+from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PROTOCOLS
+from dnslb.model.dns.records import ServerLag, serial_distance
+from dnslb.model.election.lease import Lease
+from dnslb.model.operator_commands import Cordon, Override, Pause
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.votes.health import Verdict
+
+_REASON_LENGTH_MAX = 100
+_OVERRIDES_SHOWN = 3
+RCODE_KEY_REFUSED = "KEY REFUSED"
+"""The `ServerLag.rcode` of a server that rejects our TSIG key."""
+_RCODE_TRUNCATED = "TRUNCATED"
+"""The `ServerLag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
+_ADDRESSES_SHOWN = 3
+_BAD_RESPONSES = frozenset({"status", "external-redirect", "no-match", "default-page"})
+"""The kinds of failed HTTP checks that may depend on the requested path."""
+OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
+"""The past participle for each kind of override."""
+NO_MAJORITY = "health is unknown, because"
+"""The phrase that describes an endpoint on which the agents have no majority.
+
+``dnslb demo`` hides the events that contain this phrase.
+"""
+
+
+def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
+    """Describe the agents' votes, e.g. ``2 of 3 agents report down (connection refused)``.
+
+    With a single agent there is no voting, so the text describes the health check itself.
+    """
+    total = seen.ups + seen.downs + seen.unknowns
+    if total == 0:
+        return f"{NO_MAJORITY} there are no agents"
+    if seen.state == "up":
+        if total == 1:
+            return "health check passed"
+        return intern(f"{seen.ups} of {total} agents report up")
+    if seen.state == "down":
+        text = f"{seen.downs} of {total} agents report down" if total > 1 else "health check failed"
+        message = _describe_failure(vote_details, index)
+        if "(" in message:  # Avoid nested parentheses.
+            return f"{text}: {message}"
+        return f"{text} ({message})" if message else text
+    if not (seen.ups or seen.downs) and (reason := vote_details.why_inconclusive(index)):
+        return f"{NO_MAJORITY} the check was inconclusive: {reason.detail}"
+    if total == 1:
+        return f"{NO_MAJORITY} the agent has no usable check result"
+    return f"{NO_MAJORITY} {_describe_missing_majority(seen, total // 2 + 1)}"
+
+
+def describe_state_change(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
+    """Describe an endpoint's new health state for an event, e.g. ``up (2 of 3 agents agree)``.
+
+    The event is logged as soon as there is a majority, so it leads with the result, not the count.
+    """
+    total = seen.ups + seen.downs + seen.unknowns
+    if total <= 1 or seen.state == "unknown":
+        return describe_votes(seen, index, vote_details)
+    if seen.state == "up":
+        return intern(f"up ({seen.ups} of {total} agents agree)")
+    text = f"down ({seen.downs} of {total} agents agree)"
+    message = _describe_failure(vote_details, index)
+    return f"{text}: {message}" if message else text
+
+
+def _describe_missing_majority(seen: Verdict, needed: int) -> str:
+    """Say why votes fall short of the ``needed`` majority: a disagreement, or too few results."""
+    if seen.ups and seen.downs:
+        return f"the agents disagree ({seen.ups} up, {seen.downs} down; {needed} must agree)"
+    if not (results := seen.ups or seen.downs):
+        return "no agent has a usable check result"
+    have = "1 agent has" if results == 1 else f"{results} agents have"
+    return f"only {have} a check result ({'up' if seen.ups else 'down'}) and {needed} are required"
+
+
+def _describe_failure(vote_details: VoteDetails, index: int) -> str:
+    """Return why a check failed, with the requested path if the endpoint's URL does not show it."""
+    if (reason := vote_details.why_down(index)) is None:
+        return ""
+    # An agent adds its diagnosis, which names the path, only some time after the first failure.
+    is_explained = reason.detail or reason.redirected_to
+    if is_explained or reason.kind not in _BAD_RESPONSES:
+        return str(reason)
+    monitor = vote_details.monitors.monitors[index]
+    if monitor.path or monitor.protocol not in HTTP_PROTOCOLS:
+        return str(reason)
+    link = " for the default path" if reason.kind == "status" else "; dnslb requested"
+    return f"{reason}{link} {DEFAULT_PATH}"
+
+
+def describe_endpoint(
+    seen: Verdict,
+    index: int,
+    vote_details: VoteDetails,
+    override: Override | None,
+    waiting_s: float | None,
+    flaps: int,
+) -> str:
+    """Describe the state of one endpoint.
+
+    The text contains no ages, so it changes only when the state does. ``waiting_s`` is how long the
+    state must last before it takes effect, or None if it is in effect.
+    """
+    text = describe_votes(seen, index, vote_details)
+    if override is not None:
+        whose = f"its site {override.site} is " if override.site else ""
+        return f"{whose}{describe_override(override)}; {text}"
+    if waiting_s is not None:
+        outcome = "healthy if it stays up" if seen.state == "up" else "failed if it stays down"
+        text += f"; counts as {outcome} for {waiting_s:g} s"
+        if flaps and seen.state == "up":
+            text += f" ({plural(flaps, 'recent flap')})"
+    return text
+
+
+AWAITS_APPROVAL = "recovered, but stays out of DNS until approved (manual failback)"
+
+
+def describe_pending_failback(addresses: Sequence[str]) -> str:
+    """Describe recovered addresses that await manual failback."""
+    stays = "stays" if len(addresses) == 1 else "stay"
+    return (
+        f"{join_limited(addresses)} recovered, but {stays} out of DNS until approved (manual "
+        "failback)"
+    )
+
+
+def describe_override(override: Override) -> str:
+    """Describe an override and its expiry, e.g. ``drained by kim until T (reason "disk swap")``."""
+    text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}"
+    if override.expires_wall is not None:
+        text += f" until {format_time(override.expires_wall)}"
+    return text + _override_reason(override, override.reason)
+
+
+def describe_override_briefly(override: Override, *, ended: bool = False) -> str:
+    """Describe an override without its expiry, to explain a DNS change.
+
+    If ``ended`` is true, the text says that the override no longer applies. It then omits the
+    operator and the reason, which would read as who ended it and why.
+    """
+    text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}"
+    if ended:
+        if isinstance(override, Cordon):
+            return f"no longer {text} (node {override.node})"
+        return f"no longer {OVERRIDE_PARTICIPLES[override.kind]}"
+    reason = override.reason
+    if len(reason) > _REASON_LENGTH_MAX:
+        reason = f"{reason[: _REASON_LENGTH_MAX - 1]}…"
+    return text + _override_reason(override, reason)
+
+
+def _override_reason(override: Override, reason: str) -> str:
+    """Return ``reason`` as a suffix, in quotes if an operator typed it."""
+    if not reason:
+        return ""
+    return f" ({reason})" if isinstance(override, Cordon) else f' (reason "{reason}")'
+
+
+def describe_pause(pause: Pause) -> str:
+    """Describe a pause, e.g. ``paused by kim (reason "audit")``."""
+    return f"paused by {pause.by}" + (f' (reason "{pause.reason}")' if pause.reason else "")
+
+
+def describe_paused_change(pause: Pause) -> str:
+    """Say why a change waits during a pause. The text is shown in parentheses after the change."""
+    return f"waiting, because updates are paused by {pause.by}"
+
+
+def name_part_of_change(part: Sequence[str], added: Sequence[str], withdrawn: Sequence[str]) -> str:
+    """Return a subject and verb for some addresses of a change, e.g. ``192.0.2.1 is``.
+
+    The change's description already lists its addresses, so a pronoun stands for all of them.
+    """
+    if set(part) == {*added, *withdrawn}:
+        return "it is" if len(part) == 1 else "they are"
+    return f"{join_limited(part, _ADDRESSES_SHOWN)} {is_or_are(part)}"
+
+
+def prefix_with_overrides(
+    orders: Mapping[str, str], added: Sequence[str], withdrawn: Sequence[str], why: str
+) -> str:
+    """Prefix the reason ``why`` with the overrides that caused a change, each listed once.
+
+    ``orders`` maps addresses to descriptions of their overrides. The text says which addresses an
+    override applies to, unless it applies to all that change.
+    """
+    addresses: dict[str, list[str]] = {}
+    for address, text in orders.items():
+        addresses.setdefault(text, []).append(address)
+    shared = len(addresses) == 1 and len(orders) == len(added) + len(withdrawn)
+    told = [
+        text if shared else f"{name_part_of_change(of, added, withdrawn)} {text}"
+        for text, of in addresses.items()
+    ]
+    more = len(told) - _OVERRIDES_SHOWN
+    return "; ".join(
+        [*told[:_OVERRIDES_SHOWN], *([plural(more, "more override")] if more > 0 else []), why]
+    )
+
+
+NOT_CHECKED = "not checked yet"
+
+
+def with_current_health(reason: str, planned: int, current: int, total: int, gain: int = 0) -> str:
+    """Bring the count of healthy addresses in a change's reason up to date.
+
+    ``planned`` of the ``total`` addresses were healthy when the change was planned, and ``current``
+    are healthy now. ``gain`` is the number of addresses that the change added, minus those that it
+    withdrew. A reason that has no count is returned unchanged.
+    """
+    if planned == current:
+        return reason
+    count = f" {planned} of {total} addresses healthy"
+    reason = re.sub(rf", \d+ {NOT_CHECKED}", "", reason)  # This count may be outdated too.
+    if reason.endswith(count) and gain * (current - planned) > 0:
+        return f"{reason.removesuffix(count)} {current} of {total} addresses healthy"
+    # Only the old count explains the change, or the rest of the reason, so it has to stay.
+    return reason.replace(count, f"{count} before the write (now {current})", 1)
+
+
+TEST_WRITE_DONE = (
+    "wrote the test record _dnslb-reload TXT to check that the name servers load the zone file"
+)
+
+
+RAISES_SERIAL = (
+    "the zone was edited without raising its serial, so secondaries would miss the edit; "
+    "dnslb increments the serial"
+)
+
+
+STORE_NEXT_STEP = "fix the storage error; dnslb resumes automatically within a minute"
+"""The next step for any failure to write the state store."""
+
+
+UNANSWERED = "the provider's response was lost, but the change was applied"
+
+
+def describe_external_edit(
+    there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False
+) -> str:
+    """Describe an external edit of an RRset, as a suffix such as `` to 198.51.100.1``.
+
+    For a large RRset, only the addresses that differ from ``wanted`` are listed.
+    """
+    verb = "had" if is_past else "has"
+    different = frozenset(there).symmetric_difference(wanted)
+    more = [address for address in there if address in different]
+    less = [address for address in wanted if address in different]
+    if not more and not less:
+        return f" (it {verb} a different TTL)"
+    if not there:
+        return " (it was deleted)"
+    if len(there) <= _ADDRESSES_SHOWN:
+        return f" to {join_limited(there)}"
+    if not more:
+        return f" (it {'was' if is_past else 'is'} missing {join_limited(less, _ADDRESSES_SHOWN)})"
+    missing = f" instead of {join_limited(less, _ADDRESSES_SHOWN)}" if less else ""
+    return f" (it {verb} {join_limited(more, _ADDRESSES_SHOWN)}{missing})"
+
+
+def describe_lease_start(lease: Lease, settings: Settings, *, has_pauses: bool) -> str:
+    """Describe what acquiring ``lease`` means; a single instance has no lease to speak of."""
+    why_not = "dry run" if settings.dry_run else "" if settings.providers else "no provider"
+    if not lease.is_singleton:
+        writes = "but does not write" if why_not else "and may write"
+        return f"{lease.holder} acquired the lease {writes} to DNS (term {lease.term})"
+    if why_not:
+        return f"running as a single instance; DNS is not updated ({why_not})"
+    return "DNS updates enabled, except where paused" if has_pauses else "DNS updates enabled"
+
+
+def describe_lease_end(lease: Lease, settings: Settings) -> str:
+    """Describe the end of ``lease``, which may be on purpose, as in a clean shutdown."""
+    writes = bool(settings.providers) and not settings.dry_run
+    if lease.is_singleton:
+        return "DNS updates stopped" if writes else "this instance is no longer active"
+    stopped = " and has stopped writing to DNS" if writes else ""
+    return f"this instance no longer holds the lease{stopped}"
+
+
+def describe_lag(zone: str, lag: ServerLag) -> str:
+    """Describe a lagging name server of ``zone``: its response, and since when it lags."""
+    server, since = f"name server {lag.server}", format_time(lag.since_wall)
+    if lag.rcode not in ("", _RCODE_TRUNCATED, RCODE_KEY_REFUSED):
+        what = lag.names[0] if lag.count == 1 else f"{lag.count} records in {zone}"
+        return f"{server} {lag.sentence}, so it has not answered queries for {what} since {since}"
+    if lag.silent:
+        return f"{server} {lag.sentence}, so changes to {zone} cannot be verified there"
+    why = (
+        ", as the primary does without the TSIG key, so it may be serving a different view"
+        if lag.other_view
+        else ""
+    )
+    if lag.serials is not None:
+        answers, newest, at = lag.serials
+        if answers == newest:
+            why = f", although it has the same serial ({newest}) as {at}"
+        else:
+            why = f" (serial {answers}; {at} has {newest})"
+    count = f"{lag.count} " if lag.count > 1 else ""
+    return (
+        f"{server} has served {count}outdated records for {zone} since {since}. "
+        f"It {lag.sentence}{why}"
+    )
+
+
+def lag_next_step(lag: ServerLag, provider: str) -> str:
+    """Return the next step for a lagging name server; ``provider`` is the provider's kind."""
+    if lag.rcode == _RCODE_TRUNCATED:
+        return "allow DNS over TCP (port 53) through the firewall; large responses need it"
+    if lag.rcode == RCODE_KEY_REFUSED:
+        return (
+            "make sure that server has the TSIG key from bind-key-file, and that its clock "
+            "matches this host's"
+        )
+    if lag.rcode == "SERVFAIL":
+        return "check that server's log: the zone may have failed to load, or may have expired"
+    if lag.rcode and provider == "file" and lag.is_here:
+        return (
+            "reload the zone file on that server; if the zone is served by other servers "
+            "instead, list them in verify-servers"
+        )
+    if lag.rcode:
+        return (
+            "allow that server to answer this host's queries for the zone. If it should not "
+            "serve the zone, remove it from the NS records. To skip it, list only the other "
+            "servers in verify-servers"
+        )
+    if lag.silent:
+        return (
+            "check that server and the network path to it; to skip it, list only the other "
+            "servers in verify-servers"
+        )
+    if lag.other_view:
+        return (
+            "if that server uses views, configure it to select the view by TSIG key, as the "
+            "primary does. Otherwise, check zone transfers to it (NOTIFY, TSIG, its log). To "
+            "skip it, list only the other servers in verify-servers"
+        )
+    behind = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
+    if provider == "file" and lag.is_here:
+        if behind > 0:
+            return (
+                "reload the zone on that server, and make sure file-reload-command reloads "
+                "it after each change. If the records are still out of date, check that the "
+                "server reads the file that dnslb writes"
+            )
+        return (
+            "if you edited the file, increase its serial and reload the zone; otherwise check "
+            "which file and view the server uses"
+        )
+    if lag.serials is not None and behind == 0:
+        if provider == "bind":  # BIND increments the serial itself.
+            return (
+                "check whether that server gets the zone from a different primary or view; if "
+                "not, run rndc retransfer for the zone on it"
+            )
+        return (
+            "increment the zone's serial on every change, or secondaries will not transfer it "
+            "(PowerDNS: set SOA-EDIT-API)"
+        )
+    if behind < 0:
+        return (
+            "that server's serial is higher than the primary's, so it ignores updates; run "
+            "rndc retransfer for the zone on that server"
+        )
+    return "check zone transfers to that server (NOTIFY, TSIG, its log)"
+
+
+def missing_zone_next_step(name: str, provider: str | None) -> str:
+    """Return the next step for a name whose zone does not exist at the provider."""
+    if provider == "bind":
+        return "check that bind-server is the primary server for the zone"
+    if provider == "cloudflare":
+        return (
+            "give the API token access to the zone. If cloudflare-zones is set, add the zone to it"
+        )
+    if provider == "route53":
+        return (
+            "check that the AWS credentials belong to the zone's account. If route53-zones is "
+            "set, add the zone to it"
+        )
+    if provider == "exec":
+        return "add the zone to exec-zones"
+    if provider != "file":
+        return "create the zone at the provider"
+    above = name.partition(".")[2]
+    zone = above if "." in above else name
+    return (
+        f"put its zone file in the file-dir directory as {zone}.zone or db.{zone}, or list "
+        "the file in file-zones"
+    )
+
+
+def format_time(wall: float) -> str:
+    """Format a wall-clock time as RFC 3339 in UTC, to the second."""
+    return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def describe_awaited(addresses: Sequence[str], sources: Sequence[str]) -> str:
+    """Describe the new addresses and discovery sources that a removed address waits for."""
+    clauses = [f"the health of {join_limited(addresses)} is known"] if addresses else []
+    if sources:
+        verb = "provides" if len(sources) == 1 else "provide"
+        clauses.append(f"{join_limited(sources)} {verb} endpoints")
+    return " and ".join(clauses)

@@ -1,0 +1,106 @@
+"""Words the watchdog's alerts. Each quotes the obstacle, as far as dnslb can name one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.state.check_detection import DetectionProblem
+from dnslb.decide.status.alerts import wording
+from dnslb.decide.status.explanations import is_or_are, join_limited
+from dnslb.decide.writes.failover_watchdog import BlockedFailover
+from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.views.status import NO_FACTS, StatusAlert
+
+
+@dataclass(slots=True)
+class BlockedFailoverAlerts:
+    """Builds the alerts for one result of the watchdog."""
+
+    context: PassContext
+    zones: ZoneRegistry
+    writer: WriteDispatcher
+    store_error: str | None
+    detection_problems: Mapping[str, DetectionProblem]
+
+    def build(self, blocked: Sequence[BlockedFailover]) -> Iterator[StatusAlert]:
+        held: dict[str, list[HeldChange]] = {}
+        for change in self.writer.history.held.values() if blocked else ():
+            held.setdefault(change.lb, []).append(change)
+        return (self._alert(one, held.get(one.name, ())) for one in blocked)
+
+    def _alert(self, blocked: BlockedFailover, held: Sequence[HeldChange]) -> StatusAlert:
+        name = blocked.name
+        zone = self.zones.by_name.get(self.zones.of_owner.get(name, ""))
+        subjects = {"all": "", "name": name}
+        if zone is not None and blocked.stage == "name-server":
+            subjects |= {"provider": "", "zone": zone.name}
+        possible = Kind.FAILOVER_BLOCKED.entry.causes
+        causes = [(one.id, subjects[one.scope]) for one in possible if one.scope in subjects]
+        if quoted := next(self._obstacles(blocked, zone, held), None):
+            why, step, facts = quoted.sentence, quoted.next, quoted.facts or NO_FACTS
+            causes.insert(
+                0, (quoted.kind, "" if quoted.kind == Kind.ZONE_UNKNOWN else quoted.subject)
+            )
+        else:
+            why, step, facts = self._describe_state(blocked, zone), f"dnslbctl why {name}", NO_FACTS
+        sentence = f"{_describe_problem(blocked)}: {why}"
+        failed = () if blocked.stage == "unknown" else blocked.addresses
+        facts = facts._replace(causes=tuple(causes), failed=failed)
+        return StatusAlert.new("critical", Kind.FAILOVER_BLOCKED, name, sentence, step, facts)
+
+    def _obstacles(
+        self, blocked: BlockedFailover, zone: ZoneState | None, held: Sequence[HeldChange]
+    ) -> Iterator[StatusAlert]:
+        """Yield the alerts that could explain the blocked failover, the most fundamental first."""
+        name, settings, now = blocked.name, self.context.settings, self.context.now
+        provider = settings.provider_of(name)
+        if blocked.stage == "name-server" and zone is not None:
+            yield from wording.propagation_alerts(zone, provider.kind, outdated_only=True)
+        unseen = settings.by_name[name].visits.unseen.intersection(blocked.addresses)
+        if unseen and (problem := self.detection_problems.get(name)):
+            yield wording.check_detection_alert(name, *problem)
+        if blocked.stage != "provider":
+            return
+        if self.store_error is not None:
+            yield wording.state_store_alert(self.store_error)
+        if zone is None and (failure := self.zones.failing_lookups().get(name)):
+            yield from wording.zone_lookup_alerts({name: failure}, settings, now)
+        if zone is not None and (not zone.refused_names or name in zone.refused_names):
+            yield from wording.zone_failure_alerts(zone, provider.name, now)
+        waiting = (one for one in held if one.dropped_by is None and one.kind != "return")
+        yield from wording.held_change_alerts(waiting, settings)
+        if zone is not None and (plan := self.writer.plans.get(zone.name)):
+            yield from (one for one in plan.troubles if one.subject.partition(" ")[0] == name)
+
+    def _describe_state(self, blocked: BlockedFailover, zone: ZoneState | None) -> str:
+        """Describe what the failover waits for, if no other alert does."""
+        view = self.context.balancers[blocked.name].view
+        if self.context.gate.told is not None:
+            return self.context.gate.told
+        if view is not None and blocked.stage == "unknown" and not view.unserved:
+            unknown = (one for one in view.endpoints if one.counts_as == "unknown")
+            return next((one.reason for one in unknown), view.sentence)
+        if view is not None and (view.unserved or set(blocked.addresses) & set(view.desired)):
+            return view.sentence
+        if zone is None or not self.zones.is_ready_to_plan(zone):
+            return "dnslb has not been able to read the zone yet"
+        if zone.outstanding:
+            return "the provider has not responded to the update yet"
+        return zone.blocked or "dnslb knows no reason for this; report it as a bug"
+
+
+def _describe_problem(blocked: BlockedFailover) -> str:
+    name, stage, addresses, is_confirmed = blocked
+    listed, verb = join_limited(addresses, 3), is_or_are(addresses)
+    if stage == "unknown":
+        return f"{name} cannot fail over, and a failure of {listed} would go unnoticed"
+    if not is_confirmed:
+        return f"{listed} {verb} down but may still be in {name}, so some clients may get errors"
+    if stage == "provider":
+        return f"{listed} {verb} down but not withdrawn from {name}, so some clients get errors"
+    return f"{listed} {verb} down but still returned for {name}, so some clients get errors"

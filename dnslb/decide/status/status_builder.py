@@ -1,0 +1,408 @@
+"""Builds the `Status` that is published after a pass.
+
+Nothing here affects DNS. Parts that did not change are the same objects in the next status.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
+from dnslb.decide.health.votes import AgentTracker, VoteCount
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.state.check_detection import CheckDetector
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.status.alert_list import AlertList
+from dnslb.decide.status.alerts import wording
+from dnslb.decide.status.failover_alerts import BlockedFailoverAlerts
+from dnslb.decide.writes.failover_watchdog import FailoverWatchdog
+from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext, WriteDispatcher
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.model.balancers.site_names import to_subject
+from dnslb.model.current_time import Now
+from dnslb.model.election.lease import FencingToken
+from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import (
+    AgentView,
+    ChangeView,
+    LoadBalancerView,
+    SiteCounts,
+    SiteView,
+    Status,
+    StatusAlert,
+    ZoneView,
+)
+from dnslb.model.votes.health import VOTE_WORDS
+
+_STATUS_INTERVAL_S = 0.2
+"""The minimum time between two status updates when there are more than `FEW_NAMES` names.
+
+An update is still published at once after an operator command, a change of the configuration or the
+lease, and when writes become blocked or unblocked while waiting for the agents.
+"""
+_MANY_CHANGES, _SLOW_STATUS_INTERVAL_S = 2000, 0.5
+_FEW_CHANGES = 250
+"""If the status lists at most this many DNS changes, a new status is published whenever a write
+starts.
+
+A replay of the journal needs that status to determine which names a server refused.
+"""
+_AGENT_START_GRACE_S = 15.0
+"""How long agents have for their first report before an alert fires."""
+_GATE_ALERT_AFTER_S = 30.0
+"""How long the startup gate may wait for a full round of checks before an alert fires."""
+_AGENT_RESTART_GRACE_S = 60.0
+"""How long an alert about a non-reporting agent stays informational, to allow for restarts."""
+
+
+class FencedOutLease(NamedTuple):
+    """The token of the lease that this instance gave up when it was fenced out, and the reason.
+
+    It is discarded when the instance acquires a new lease.
+    """
+
+    token: FencingToken
+    why: str
+
+
+class StatusBuilder:
+    """Builds each `Status` incrementally from the load balancers and zones that changed."""
+
+    def __init__(
+        self,
+        agents: AgentTracker,
+        zones: ZoneRegistry,
+        store: StoreClient,
+        writer: WriteDispatcher,
+        learning: CheckDetector,
+    ) -> None:
+        self._learning = learning
+        self._agents = agents
+        self._zones = zones
+        self._store = store
+        self._writer = writer
+        self.newest: Status | None = None
+        self._started_mono: float | None = None
+        """When there first were agents to wait for; before a Raft bootstrap there are none."""
+        self._first_report_due: dict[str, float] = {}
+        """For each agent, when the grace period for its first report ends."""
+        self._gate_alert_mono: float | None = None
+        self._restarting: Mapping[str, float] = {}
+        """The agents that stopped reporting recently, with the end of each one's grace period."""
+        self._balancers: Mapping[str, Balancer] = {}
+        self._balancer_views: Mapping[str, LoadBalancerView] = {}
+        self._zone_views: Mapping[str, ZoneView] = {}
+        self._sites = _SiteTotals()
+        self._alert_list = AlertList()
+        self._watchdog = FailoverWatchdog(zones, store, writer.history)
+        self._blocked_alerts: list[StatusAlert] = []
+        self._changes: tuple[ChangeView, ...] = ()
+        self._reverted_edits: list[ChangeView] = []
+        """The applied changes that reverted external edits, newest first."""
+        self._changes_revision = -1
+        self._evaluated: dict[str, None] = {}
+        self._changed_zones: set[str] = set()
+        """The zones that changed since the last status."""
+        self._basis: tuple[object, ...] = ()
+        self._deferred_until_mono: float | None = None
+        self._revision = 0
+        self._released: tuple[str, ...] = ()
+        self._released_basis: object = None
+
+    def build(
+        self,
+        context: PassContext,
+        evaluated: Collection[str],
+        votes: VoteCount,
+        resigned: FencedOutLease | None,
+        counters: Mapping[str, float],
+        actions: Iterable[Action],
+    ) -> Generator[None, None, Status | None]:
+        """Return a new status, or None if rate limiting defers it until `next_due`.
+
+        ``evaluated`` has the load balancers that may have changed in this pass, and ``actions`` the
+        pass's actions so far.
+        """
+        settings, operator, now = context.settings, self._store.operator, context.now
+        self._evaluated.update(dict.fromkeys(evaluated))
+        self._changed_zones |= self._zones.news
+        if self._should_defer(context, actions):
+            return None
+        yield from self._update_balancers(context.balancers, settings)
+        yield from self._update_blocked_failovers(context, votes)
+        yield from self._update_zones(settings, now)
+        self._update_changes()
+        self._update_released(context.balancers)
+        for name in sorted(self._learning.renoted):
+            self._alert_list.update_check_detection(name, self._learning.notes.get(name))
+        self._learning.renoted.clear()
+        agents, sites = self._agents.views(), self._sites.views(operator)
+        self._restarting = _restarting_agents(agents, settings, now)
+        rows, is_starting = self._agent_alerts(agents, settings, now)
+        rows += self._gate_alerts(context, agents)
+        rows += self._blocked_alerts
+        rows += self._general_alerts(context, sites, resigned)
+        self._revision += 1
+        self.newest = Status(
+            revision=self._revision,
+            at=now,
+            monitors=settings.monitors,
+            display_name=settings.display_name,
+            loadbalancers=self._balancer_views,
+            agents=agents,
+            zones=self._zone_views,
+            changes=self._changes,
+            lease=context.lease,
+            gate=context.gate.told,
+            operator=operator,
+            released=self._released,
+            attention=self._alert_list.update(
+                rows,
+                self._writer.history,
+                settings,
+                now,
+                pauses=operator.pauses,
+                waits_for_agents=bool(self._restarting),
+                is_starting=is_starting,
+            ),
+            dry_run=settings.dry_run,
+            counters=dict(counters),
+            sites=sites,
+            old_ttls=dict(self._store.decisions.remembered.old_ttls),
+            verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_WORDS)},
+        )
+        return self.newest
+
+    def _update_blocked_failovers(self, context: PassContext, votes: VoteCount) -> Iterator[None]:
+        """Run the watchdog, and rebuild its alerts if it scanned."""
+        before = self._watchdog.blocked
+        is_changed = bool(self._changed_zones)
+        yield from self._watchdog.scan(context, votes.states, zones_changed=is_changed)
+        if self._watchdog.blocked is before:
+            return
+        texts = BlockedFailoverAlerts(
+            context, self._zones, self._writer, self._store.error, self._learning.notes
+        )
+        self._blocked_alerts = []
+        for alert in texts.build(self._watchdog.blocked):
+            self._blocked_alerts.append(alert)
+            yield
+
+    def _agent_alerts(
+        self, agents: tuple[AgentView, ...], settings: Settings, now: Now
+    ) -> tuple[list[StatusAlert], bool]:
+        """Return the alerts about agents, and whether it is still normal for health to be unknown.
+
+        An agent that is added later, as during a Raft bootstrap, has as long for its first report
+        as the agents at startup.
+        """
+        due = self._first_report_due = {
+            agent.name: self._first_report_due.get(agent.name, now.mono + _AGENT_START_GRACE_S)
+            for agent in agents
+        }
+        if self._started_mono is None and agents:
+            self._started_mono = now.mono
+        if self._started_mono is None or now.mono < self._started_mono + _AGENT_START_GRACE_S:
+            return wording.agent_alerts(agents, settings, False, self._restarting), True
+        missing = [agent for agent in agents if not agent.fresh]
+        new = {one.name for one in missing if one.report is None and now.mono < due[one.name]}
+        expected = {("agent-silent", name) for name in new}
+        is_starting = 0 < len(new) == len(missing) > len(agents) - settings.quorum
+        if is_starting:
+            expected.add(("no-quorum-of-agents", "agents"))
+        rows = wording.agent_alerts(agents, settings, True, self._restarting)
+        return [row for row in rows if (row.kind, row.subject) not in expected], is_starting
+
+    def _should_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
+        """Return whether to defer the status, which is expensive to build with many names."""
+        before = self._basis
+        self._basis = (context.settings, context.lease, context.gate.closed, self._store.operator)
+        self._deferred_until_mono = None
+        if self.newest is None or len(context.balancers) <= FEW_NAMES:
+            return False
+        awaited = (
+            RespondToCommand | ApplyPlan if len(self._changes) <= _FEW_CHANGES else RespondToCommand
+        )
+        if any(isinstance(action, awaited) for action in actions):
+            return False
+        is_long = len(self._changes) > _MANY_CHANGES
+        until_mono = self.newest.at.mono + (
+            _SLOW_STATUS_INTERVAL_S if is_long else _STATUS_INTERVAL_S
+        )
+        if context.now.mono < until_mono and self._basis == before:
+            self._deferred_until_mono = until_mono
+        return self._deferred_until_mono is not None
+
+    def next_due(self, now: Now) -> float | None:
+        """Return when a new status is due even if no event arrives."""
+        due = [self._deferred_until_mono, self._gate_alert_mono, *self._restarting.values()]
+        due += (*self._first_report_due.values(), self._watchdog.due_mono)
+        if self._started_mono is not None:
+            due.append(self._started_mono + _AGENT_START_GRACE_S)
+        if (wait_s := wording.next_override_warning_s(self._store.operator, now)) is not None:
+            due.append(now.mono + wait_s)
+        return min((at for at in due if at is not None and at > now.mono), default=None)
+
+    def _gate_alerts(
+        self, context: PassContext, agents: tuple[AgentView, ...]
+    ) -> list[StatusAlert]:
+        """Return an alert if writes have been waiting too long for the agents' first round of
+        checks.
+
+        If the wait is not too long yet, schedule the alert instead.
+        """
+        why, since_mono = context.gate.told, context.gate.waiting_since_mono
+        self._gate_alert_mono = None
+        if why is None or since_mono is None or not context.settings.loadbalancers:
+            return []
+        since_mono = max(since_mono, self._started_mono or since_mono)
+        self._gate_alert_mono = since_mono + _GATE_ALERT_AFTER_S
+        if context.now.mono < self._gate_alert_mono:
+            return []
+        return wording.startup_gate_alerts(why, agents, context.settings)
+
+    def _general_alerts(
+        self, context: PassContext, sites: Iterable[SiteView], resigned: FencedOutLease | None
+    ) -> list[StatusAlert]:
+        """Return alerts about settings, zone lookups, sites, storage, releases and overrides."""
+        settings, operator, now = context.settings, self._store.operator, context.now
+        rows = wording.read_only_alerts(settings)
+        if settings.providers:
+            rows += wording.zone_lookup_alerts(self._zones.failing_lookups(), settings, now)
+            unserved = self._zones.names_without_zone()
+            rows += [wording.missing_zone_alert(n, settings.provider_of(n)) for n in unserved]
+        rows += wording.site_alerts(sites)
+        if context.lease is not None and self._store.error is not None:
+            rows.append(wording.state_store_alert(self._store.error))
+        if resigned is not None:
+            rows.append(wording.fenced_out_alert(resigned.why))
+        if context.lease is not None or settings.dry_run:
+            # A follower cannot tell: the leader may have a name that its own configuration lacks.
+            rows += wording.released_name_alerts(self._released, operator, self._zones)
+        held = self._writer.history.held
+        rows += wording.reverted_drift_alerts(self._reverted_edits, held, settings, now)
+        rows += wording.override_and_pause_alerts(operator, settings, now)
+        return rows
+
+    def _update_balancers(
+        self, balancers: Mapping[str, Balancer], settings: Settings
+    ) -> Iterator[None]:
+        evaluated, self._evaluated = self._evaluated, {}
+        if not evaluated and balancers is self._balancers:
+            return
+        views = dict(self._balancer_views)
+        if balancers is not self._balancers:
+            self._balancers = balancers
+            for name in views.keys() - balancers.keys():
+                del views[name]
+                self._sites.put(name, {})
+                self._alert_list.update_load_balancer(name, None, settings)
+        for name in evaluated:
+            if name in balancers and (view := balancers[name].view) is not None:
+                views[name] = view
+                self._sites.put(name, view.sites)
+                self._alert_list.update_load_balancer(name, view, settings)
+                yield
+        self._balancer_views = views
+
+    def _update_zones(self, settings: Settings, now: Now) -> Iterator[None]:
+        """Rebuild the views and alerts of zones that changed, or whose alert is due to escalate."""
+        news, self._changed_zones = self._changed_zones, set()
+        news.update(self._alert_list.zones_due.pop_due(now.mono))
+        if not news:
+            return
+        views = dict(self._zone_views)
+        for name in sorted(news):
+            zone, plan = self._zones.by_name.get(name), self._writer.plans.get(name)
+            if zone is None:
+                views.pop(name, None)
+            else:
+                views[name] = zone.to_view(settings)
+            planned = () if plan is None else plan.troubles
+            self._alert_list.update_zone(name, zone, planned, settings, now)
+            yield
+        self._zone_views = views
+
+    def _update_changes(self) -> None:
+        history = self._writer.history
+        if history.revision == self._changes_revision:
+            return
+        self._changes_revision = history.revision
+        self._changes = history.views()
+        self._reverted_edits = [
+            change
+            for change in self._changes
+            if change.cause == "drift"
+            and change.applied_wall is not None
+            and change.before != change.after
+        ]
+
+    def _update_released(self, balancers: Mapping[str, Balancer]) -> None:
+        """Recompute the released names (owned but not configured) if either set changed."""
+        decisions = self._store.decisions
+        basis = (decisions.names_revision, decisions.loads, id(balancers))
+        if basis != self._released_basis:
+            self._released_basis = basis
+            names = {k.name for k in decisions.owned if k.name not in balancers}
+            self._released = tuple(sorted(names))
+
+
+def _restarting_agents(
+    agents: Iterable[AgentView], settings: Settings, now: Now
+) -> dict[str, float]:
+    """Return the agents that stopped reporting recently, with the end of their grace periods.
+
+    An agent that was disconnected or disregarded lost its vote before its last report expired. It
+    gets no grace period, which would lower the severity of alerts that are already firing.
+    """
+    silent_mono = {
+        agent.name: agent.seen_mono + settings.report_max_age_s
+        for agent in agents
+        if not agent.fresh and agent.seen_mono is not None
+        if not (agent.is_disregarded or (agent.report is not None and agent.report.cut_off))
+    }
+    return {
+        name: at + _AGENT_RESTART_GRACE_S
+        for name, at in silent_mono.items()
+        if at <= now.mono < at + _AGENT_RESTART_GRACE_S
+    }
+
+
+class _SiteTotals:
+    """Keeps running per-site totals, so that a status need not scan every load balancer."""
+
+    def __init__(self) -> None:
+        self._counts_by_balancer: dict[str, Mapping[str, SiteCounts]] = {}
+        self._balancers_per_site: Counter[str] = Counter()
+        self._counts: dict[str, SiteCounts] = {}
+
+    def put(self, lb: str, counts: Mapping[str, SiteCounts]) -> None:
+        """Replace a load balancer's contribution to the per-site address counts.
+
+        An empty ``counts`` removes the contribution.
+        """
+        before = self._counts_by_balancer.pop(lb, {})
+        if counts:
+            self._counts_by_balancer[lb] = counts
+        for change, sign in ((before, -1), (counts, 1)):
+            for site, one in change.items():
+                self._balancers_per_site[site] += sign
+                known = self._counts.get(site, SiteCounts())
+                self._counts[site] = SiteCounts(
+                    *(a + sign * b for a, b in zip(known, one, strict=True))
+                )
+
+    def views(self, operator: OperatorState) -> tuple[SiteView, ...]:
+        return tuple(
+            SiteView(
+                site,
+                self._balancers_per_site[site],
+                counts,
+                operator.overrides.get((ANY_SCOPE, to_subject(site))),
+            )
+            for site, counts in sorted(self._counts.items())
+            if counts.total
+        )

@@ -1,0 +1,311 @@
+"""Tracks DNS changes for display: pending, held, applying, applied, published or failed.
+
+Open changes are listed again by each plan, and keep their id and age while they stay the same.
+Finished changes are kept in a bounded list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from dnslb.api.legacy_text import blocked_reason
+from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.changes.plan import ZonePlan
+from dnslb.decide.zones.zone import UnconfirmedWrite
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import Change, ExpectedRRset, Failure, Plan
+from dnslb.model.fingerprint import digest_of
+from dnslb.model.views.status import ChangeState, ChangeView
+
+FailureDurationLookup = Callable[[ChangeView, Now], float | None]
+"""A callback that returns how long a change's withdrawn addresses have been failing, or None."""
+DONE_MAX = 200
+"""The number of finished changes to keep.
+
+Even beyond this limit, each change appears in one status, so that the journal records it.
+"""
+
+
+def change_id(zone: str, change: Change) -> str:
+    """Return a change's id: eight hex digits hashed from zone, RRset, old and new values."""
+    before = change.before.values if change.before else ()
+    after = change.after.values if change.after else ()
+    ttl = change.after.ttl if change.after else 0
+    return digest_of((zone, change.key, before, after, ttl), 4).hex()
+
+
+def build_change_view(
+    id_: str,
+    zone: str,
+    change: Change,
+    state: ChangeState,
+    created_wall: float,
+    *,
+    why_not_now: str | None = None,
+    plan_id: str | None = None,
+    attempts: int = 0,
+    error: str | None = None,
+    applied_wall: float | None = None,
+) -> ChangeView:
+    """Build the status view of a change that needs no approval; ``id_`` is its `change_id`."""
+    before, after = change.before, change.after
+    return ChangeView(
+        id=id_,
+        zone=zone,
+        key=change.key,
+        before=before.values if before else (),
+        after=after.values if after else (),
+        ttl=after.ttl if after else 0,
+        ttl_before=before.ttl if before else 0,
+        reason=change.reason if why_not_now is None else blocked_reason(change.reason, why_not_now),
+        cause=change.cause,
+        state=state,
+        created_wall=created_wall,
+        attempts=attempts,
+        error=error,
+        plan_id=plan_id,
+        applied_wall=applied_wall,
+    )
+
+
+class _ZoneChanges:
+    """The unfinished changes of one zone."""
+
+    def __init__(self) -> None:
+        # Whether this instance currently plans and writes the zone.
+        self.is_planned = False
+        # The changes that are pending or held.
+        self.open: list[ChangeView] = []
+        # The changes that are being written, by plan id.
+        self.applying: dict[str, list[ChangeView]] = {}
+        # The ids of this zone's changes for which `ChangeHistory` stores a creation time or
+        # failures.
+        self.remembered: set[str] = set()
+
+    @property
+    def in_flight_ids(self) -> set[str]:
+        """The ids of the changes that are being written."""
+        return {view.id for views in self.applying.values() for view in views}
+
+
+class ChangeHistory:
+    """The open and recently finished DNS changes of all zones, as the status shows them."""
+
+    def __init__(self, failing_for_s: FailureDurationLookup) -> None:
+        self._failing_for_s = failing_for_s
+        self._finished: list[ChangeView] = []
+        self._unlisted_count = 0
+        """The number of finished changes that `views` has not returned yet."""
+        self._zones: dict[str, _ZoneChanges] = {}
+        # The wall-clock time at which each open change was first listed, by id.
+        self._born: dict[str, float] = {}
+        # The monotonic time at which each open change was decided, by id.
+        self._decided_mono: dict[str, float] = {}
+        self.held: dict[str, HeldChange] = {}
+        # The number of failed attempts and the last error of each open change, by id.
+        self.failures: dict[str, tuple[int, str]] = {}
+        self.revision = 0
+
+    def record_plan(self, zone: str, plan: ZonePlan, blocked: str | None, now: Now) -> None:
+        """Replace the open changes of ``zone`` with the changes of a new plan.
+
+        ``blocked`` is the reason why nothing can be sent now, or None.
+        """
+        here = self._zones.setdefault(zone, _ZoneChanges())
+        here.is_planned = True
+        sent = here.in_flight_ids
+        rows = [
+            self._open_change_view(here, zone, change, why, now)
+            for change, why in [*((c, blocked) for c in plan.changes), *plan.waiting]
+            if not (sent and change_id(zone, change) in sent)
+        ]
+        self._forget_held(here)
+        for question in plan.held:
+            self.held[question.id] = question
+            here.remembered.add(question.id)
+            since_wall = question.change.created_wall or now.wall
+            rows.append(question.to_view(self._born.setdefault(question.id, since_wall)))
+        if rows != here.open:
+            here.open = rows
+            self.revision += 1
+        self._prune(zone, here)
+
+    def _open_change_view(
+        self,
+        here: _ZoneChanges,
+        zone: str,
+        change: Change,
+        blocked: str | None,
+        now: Now,
+        plan_id: str | None = None,
+    ) -> ChangeView:
+        """Build the view of an open change; ``plan_id`` is set if it is being written."""
+        id_ = change_id(zone, change)
+        here.remembered.add(id_)
+        self._decided_mono.setdefault(id_, now.mono)
+        attempts, error = self.failures.get(id_, (0, None))
+        return build_change_view(
+            id_,
+            zone,
+            change,
+            "pending" if plan_id is None else "applying",
+            self._born.setdefault(id_, now.wall),
+            why_not_now=blocked,
+            plan_id=plan_id,
+            attempts=attempts,
+            error=error,
+        )
+
+    def _forget_held(self, here: _ZoneChanges) -> None:
+        for view in here.open:
+            self.held.pop(view.id, None)
+
+    def record_sent(self, plan: Plan, now: Now) -> None:
+        """Mark the changes of a plan as being written."""
+        here = self._zones.setdefault(plan.zone, _ZoneChanges())
+        here.applying[plan.id] = [
+            self._open_change_view(here, plan.zone, change, None, now, plan.id)
+            for change in plan.changes
+        ]
+        self.revision += 1
+
+    def _pop_in_flight(self, plan: Plan) -> list[ChangeView]:
+        """Remove and return the changes of a plan whose write has ended."""
+        here = self._zones.get(plan.zone)
+        return [] if here is None else here.applying.pop(plan.id, [])
+
+    def record_superseded(self, plan: Plan) -> None:
+        """Forget the changes of a plan that was cancelled before it was sent.
+
+        Changes that are still needed reappear with the zone's next plan.
+        """
+        if self._pop_in_flight(plan):
+            self.revision += 1
+
+    def record_applied(self, plan: Plan, now: Now) -> list[ChangeView]:
+        """Mark the changes of a plan that the provider accepted as applied, and return them."""
+        rows = [
+            self._to_applied_view(view, view.attempts + 1, now)
+            for view in self._pop_in_flight(plan)
+        ]
+        self._add_finished(rows)
+        self.revision += 1
+        return rows
+
+    def record_confirmed_by_read(
+        self, zone: str, made: Iterable[UnconfirmedWrite], now: Now
+    ) -> list[ChangeView]:
+        """Mark and return the changes that a read found in DNS after their response was lost."""
+        here = self._zones.setdefault(zone, _ZoneChanges())
+        rows = [
+            self._open_change_view(here, zone, change, None, now, plan_id)
+            for change, plan_id, _ in made
+        ]
+        ids = {row.id for row in rows}
+        here.open = [row for row in here.open if row.id not in ids]
+        self._add_finished([self._to_applied_view(row, row.attempts, now) for row in rows])
+        self._prune(zone, here)
+        self.revision += 1
+        return rows
+
+    def _add_finished(self, rows: list[ChangeView]) -> None:
+        # Leave test writes out of the history; the provider reports their result. A test write
+        # changes no address, so it would look published even if the name server never loaded it.
+        rows = [row for row in rows if not row.is_test_write]
+        self._finished += rows
+        self._unlisted_count += len(rows)
+        del self._finished[: -max(DONE_MAX, self._unlisted_count)]
+
+    def _to_applied_view(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
+        decided = self._decided_mono.pop(view.id, None)
+        self._born.pop(view.id, None)
+        self.failures.pop(view.id, None)
+        return replace(
+            view,
+            state="applied",
+            attempts=attempts,
+            error=None,
+            applied_wall=now.wall,
+            decided_to_applied_s=None if decided is None else now.mono - decided,
+            failed_to_applied_s=self._failing_for_s(view, now),
+        )
+
+    def record_failed(self, plan: Plan, failure: Failure) -> None:
+        """Record a failed write; its changes stay pending and show the error."""
+        pending: dict[str, ChangeView] = {}
+        for view in self._pop_in_flight(plan):
+            attempts = self.failures.get(view.id, (0, ""))[0] + 1
+            self.failures[view.id] = (attempts, failure.sentence)
+            failed = replace(view, state="failed", attempts=attempts, error=failure.sentence)
+            pending[view.id] = replace(failed, state="pending", plan_id=None)
+            if failure.kind == "refused":
+                self._add_failed(failed)
+        here = self._zones.get(plan.zone)
+        if here is not None and here.is_planned:
+            here.open = [*(row for row in here.open if row.id not in pending), *pending.values()]
+        self.revision += 1
+
+    def _add_failed(self, view: ChangeView) -> None:
+        """Add a failed write attempt to the history, replacing the previous attempt at the same
+        change.
+
+        The history is bounded, so repeated retries would otherwise push out older changes.
+        """
+        before = (view.id, "failed", view.attempts - 1)
+        self._finished = [
+            one for one in self._finished if (one.id, one.state, one.attempts) != before
+        ]
+        self._finished.append(view)
+        del self._finished[: -max(DONE_MAX, self._unlisted_count)]
+
+    def record_published(
+        self, seen: Iterable[ExpectedRRset], now: Now, *, proxied: bool = False
+    ) -> None:
+        """Mark changes as published once all queried name servers return them.
+
+        ``proxied`` means that the names are proxied, and the provider's API returns the changes.
+        """
+        keys = {(e.plan_id, e.key, e.applied_wall) for e in seen}
+        if not keys:
+            return
+        for i, view in enumerate(self._finished):
+            if (view.plan_id, view.key, view.applied_wall) in keys and view.state == "applied":
+                self._finished[i] = replace(
+                    view, state="published", published_wall=now.wall, proxied=proxied
+                )
+                self.revision += 1
+
+    def forget_zones(self, zones: Iterable[str]) -> None:
+        """Drop the open changes of zones that this instance no longer writes."""
+        for zone in zones:
+            if (here := self._zones.get(zone)) is None:
+                continue
+            self._forget_held(here)
+            here.open, here.is_planned = [], False
+            self._prune(zone, here)
+            self.revision += 1
+
+    def _prune(self, zone: str, here: _ZoneChanges) -> None:
+        """Forget the ages and failures of changes that are finished or no longer needed."""
+        gone = here.remembered - {view.id for view in here.open} - here.in_flight_ids
+        for i, view in enumerate(self._finished if gone else ()):
+            if view.state == "failed" and view.id in gone:
+                self._finished[i] = replace(view, state="superseded")
+                self.revision += 1
+        for id_ in gone:
+            for memory in (self._born, self._decided_mono, self.failures):
+                memory.pop(id_, None)
+        here.remembered -= gone
+        if not (here.open or here.applying):
+            del self._zones[zone]
+
+    def views(self) -> tuple[ChangeView, ...]:
+        """Return all changes: first the unfinished ones, then the finished ones, newest first."""
+        zones = self._zones.values()
+        open_rows = [view for here in zones for view in here.open]
+        applying = [view for here in zones for views in here.applying.values() for view in views]
+        listed = (*applying, *open_rows, *reversed(self._finished))
+        del self._finished[:-DONE_MAX]
+        self._unlisted_count = 0
+        return listed

@@ -1,0 +1,305 @@
+"""Finds the failovers that should have happened and have not (`safety.md`, "The guarantee").
+
+The watchdog compares the agents' votes with the published records. It deliberately ignores which
+addresses were selected and what was planned, so that it also catches bugs in those stages.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+from dnslb.decide.changes.record_diff import matches_our_write
+from dnslb.decide.guard.total_outages import RETURN_S
+from dnslb.decide.selection.balancer import Balancer, find_override, find_pause
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.writes.change_status_tracker import ChangeHistory
+from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of, share_of
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.operator_commands import OperatorState
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
+
+WITHDRAWAL_S_MAX = 30.0
+"""How long the provider may keep a failed address after `down-after`."""
+UNKNOWN_S_MAX, UNKNOWN_INTERVALS_MAX = 60.0, 3
+"""How long all addresses of a name may be unknown, in seconds and in checks; the longer applies."""
+_NAMES_PER_S = 5000
+"""Limits the rate of scans in large installations."""
+
+
+class BlockedFailover(NamedTuple):
+    """A name for which the guarantee requires a critical alert."""
+
+    name: str
+    stage: Literal["provider", "name-server", "unknown"]
+    """Where the failed addresses still are, or "unknown" if no failure would be noticed."""
+    addresses: tuple[str, ...]
+    is_confirmed: bool = True
+    """False if no read or confirmed write has shown that the provider has all of them."""
+
+
+@dataclass(slots=True)
+class _Health:
+    """The addresses of one name by their votes and overrides, without any damping."""
+
+    healthy: dict[str, int] = field(default_factory=dict)
+    """The addresses that could replace a failed one, each with its priority."""
+    failing: list[str] = field(default_factory=list)
+    unknown: list[str] = field(default_factory=list)
+    """The addresses that lack a majority, or have never passed an auto-detected check."""
+    known: int = 0
+    """The number of addresses that are neither in ``unknown`` nor taken out by an operator."""
+
+
+@dataclass(slots=True)
+class _Timers:
+    """When each condition of one name began, on the monotonic clock."""
+
+    failing: dict[str, float] = field(default_factory=dict)
+    alternative: float | None = None
+    """When a healthy address appeared."""
+    excused_until: float = -math.inf
+    """The end of the waits that the safety rules prescribe."""
+    unknown: float | None = None
+
+
+class FailoverWatchdog:
+    """Scans all names when an input has changed, and when a time limit expires."""
+
+    def __init__(self, zones: ZoneRegistry, store: StoreClient, history: ChangeHistory) -> None:
+        self._zones = zones
+        self._store = store
+        self._history = history
+        self.blocked: list[BlockedFailover] = []
+        self.due_mono = math.inf
+        """When to call `scan` again even if no input changes."""
+        self._timers: dict[str, _Timers] = {}
+        self._inputs: tuple[object, ...] = ()
+        self._changed_mono = math.inf
+        """When the oldest change that has not been scanned yet was noticed."""
+        self._next_scan_mono = -math.inf
+        self._rejected: set[tuple[str, str]] = set()
+        self._unconfirmed: dict[str, dict[str, set[str]]] = {}
+        """`ZoneState.unconfirmed_addresses` by zone, cached for one scan."""
+
+    def scan(self, context: PassContext, states: bytes, *, zones_changed: bool) -> Iterator[None]:
+        """Update ``blocked`` from ``states``, the majority's vote on each monitor."""
+        settings, mono = context.settings, context.now.mono
+        if (
+            context.lease is None
+            or settings.dry_run
+            or not (settings.providers and settings.agents)
+        ):
+            self._timers, self._inputs, self.due_mono = {}, (), math.inf
+            self.blocked = self.blocked and []
+            return
+        inputs = (states, settings, self._store.operator, self._history.revision)
+        if zones_changed or inputs != self._inputs:
+            self._inputs, self._changed_mono = inputs, min(self._changed_mono, mono)
+            self.due_mono = min(self.due_mono, self._next_scan_mono)
+        if mono < self.due_mono:
+            return
+        since, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
+        names = len(settings.loadbalancers)
+        self._next_scan_mono = mono + (names / _NAMES_PER_S if names > FEW_NAMES else 0.0)
+        rejected = (one for one in self._history.held.values() if one.dropped_by is not None)
+        self._rejected = {(one.lb, address) for one in rejected for address in one.addresses}
+        self._unconfirmed = {}
+        before, self._timers, blocked = self._timers, {}, []
+        for lb, indexes in zip(settings.loadbalancers, settings.indexes, strict=True):
+            removed = (settings.monitors.index_of[one.monitor] for one in lb.removed)
+            votes = [states[index] for index in (*indexes, *removed)]
+            needs_look = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
+            if needs_look and not self._is_paused(lb, context):
+                timers = self._timers[lb.name] = before.get(lb.name) or _Timers()
+                blocked += self._examine(lb, votes, timers, since, context)
+            yield
+        self.blocked = blocked
+
+    def _zone_of(self, lb: LoadBalancer) -> ZoneState | None:
+        return self._zones.by_name.get(self._zones.of_owner.get(lb.name, ""))
+
+    def _is_paused(self, lb: LoadBalancer, context: PassContext) -> bool:
+        zone, provider = self._zones.of_owner.get(lb.name), context.settings.provider_of(lb.name)
+        return find_pause(self._store.operator.pauses, zone, lb.name, provider.name) is not None
+
+    def _examine(
+        self,
+        lb: LoadBalancer,
+        votes: list[int],
+        timers: _Timers,
+        since: float,
+        context: PassContext,
+    ) -> list[BlockedFailover]:
+        """Advance a name's timers, starting new ones at ``since``, and return what is overdue."""
+        health, mono = _health_of(lb, votes, self._store.operator), context.now.mono
+        published = self._published(lb)
+        if health.known or (lb.endpoints and not health.unknown) or not (votes or published):
+            timers.unknown = None
+        elif timers.unknown is None:
+            timers.unknown = since
+        if timers.unknown is not None and self._has_passed(timers.unknown + _unknown_s(lb), mono):
+            return [BlockedFailover(lb.name, "unknown", tuple(health.unknown or published))]
+        if not health.healthy:
+            timers.alternative = None
+        elif timers.alternative is None:
+            timers.alternative = since
+        failing = self._to_withdraw(lb, health, published, context)
+        timers.failing = {address: timers.failing.get(address, since) for address in failing}
+        if timers.alternative is None:
+            return []
+        if failing:
+            waits = self._end_of_waits(context.balancers[lb.name], health, timers.alternative)
+            timers.excused_until = max(timers.excused_until, waits)
+        overdue = tuple(
+            address
+            for address, at in timers.failing.items()
+            if self._has_passed(
+                max(at + lb.policy.down_after_s, timers.excused_until) + WITHDRAWAL_S_MAX, mono
+            )
+        )
+        if overdue:
+            return [BlockedFailover(lb.name, "provider", overdue, all(map(published.get, overdue)))]
+        served = _served_too_long(lb, self._zone_of(lb))
+        stale = tuple(a for a in health.failing if a in served and a not in published)
+        return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
+
+    def _has_passed(self, limit_mono: float, mono: float) -> bool:
+        """Return whether a time limit has expired; if not, schedule a scan for that time."""
+        if mono < limit_mono:
+            self.due_mono = min(self.due_mono, max(limit_mono, self._next_scan_mono))
+        return mono >= limit_mono
+
+    def _published(self, lb: LoadBalancer) -> Mapping[str, bool]:
+        """Return the addresses that the provider may have; True marks the confirmed ones."""
+        found = self._zones.published(lb.name)
+        if found is None:
+            found = self._store.owned_addresses(lb.name)
+        unconfirmed = dict.fromkeys(sorted(self._possibly_written(lb)), False)
+        if found is None:
+            return unconfirmed | dict.fromkeys(lb.addresses, False)
+        return unconfirmed | dict.fromkeys(found, True)
+
+    def _possibly_written(self, lb: LoadBalancer) -> set[str]:
+        """Return the addresses of the writes whose outcome no response or read has shown."""
+        zone = self._zone_of(lb)
+        if zone is None or lb.name not in zone.names_read or not zone.is_read_under_lease:
+            # The stored state also covers a previous leader's writes. It is not used after a read,
+            # because it still lists the writes that the provider refused.
+            owned = (self._store.decisions.owned.get(RRsetKey(lb.name, t)) for t in lb.rtypes)
+            return {a for one in owned if one for values in one.possible_values for a in values}
+        if zone.name not in self._unconfirmed:
+            self._unconfirmed[zone.name] = zone.unconfirmed_addresses()
+        return self._unconfirmed[zone.name].get(lb.name, set())
+
+    def _to_withdraw(
+        self, lb: LoadBalancer, health: _Health, published: Collection[str], context: PassContext
+    ) -> list[str]:
+        """Return the failed addresses in DNS, except those that the operator chose to keep."""
+        failing = [
+            a for a in health.failing if a in published and (lb.name, a) not in self._rejected
+        ]
+        zone = self._zone_of(lb)
+        if failing and zone and lb.name in zone.names_read and context.settings.drift != "restore":
+            keys = (RRsetKey(lb.name, rtype) for rtype in lb.rtypes)
+            edited = [
+                key.rtype
+                for key in keys
+                if (owned := self._store.decisions.owned.get(key)) is not None
+                and not matches_our_write(zone.rrsets.get(key), owned)
+            ]
+            failing = [address for address in failing if rtype_of(address) not in edited]
+        if not (failing and health.healthy):
+            return failing
+        balancer, mono = context.balancers[lb.name], context.now.mono
+        ready = {
+            address: priority
+            for address, priority in health.healthy.items()
+            if address not in balancer.awaiting
+            and self._has_passed(_end_of_up_after(balancer, address, mono), mono)
+        }
+        return _beyond_min_published(lb, ready or health.healthy, failing)
+
+    def _end_of_waits(self, balancer: Balancer, health: _Health, healthy_mono: float) -> float:
+        """Return when the waits of safety rules 2.4, 4.7 and 4.9 end; each of them is bounded."""
+        lb = balancer.lb
+        ends = (_end_of_up_after(balancer, address, healthy_mono) for address in health.healthy)
+        ready_mono = max(healthy_mono, min(ends))
+        outage = self._store.decisions.guard.outages.failures_of(lb.name)
+        if outage is not None and outage.down_since is not None:
+            ready_mono += lb.policy.up_after_s + RETURN_S
+        zone = self._zone_of(lb)
+        return ready_mono if zone is None else max(ready_mono, zone.read_after_mono)
+
+
+def _end_of_up_after(balancer: Balancer, address: str, mono: float) -> float:
+    damper = balancer.dampers[address]
+    return damper.since_mono + (damper.required_duration_s(balancer.lb.policy, mono) or 0.0)
+
+
+def _health_of(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _Health:
+    """Classify each address by the worst vote of its checks, at its best priority that is up.
+
+    ``votes`` covers the endpoints, and then the checks of removed addresses, which can only fail.
+    """
+    tiers: dict[str, dict[int, set[int]]] = {}
+    overrides: dict[str, set[str]] = {address: {"drain"} for address, _ in lb.cordoned}
+    for endpoint, vote in zip((*lb.endpoints, *lb.removed), votes, strict=True):
+        override = find_override(operator, lb.name, endpoint) if operator.overrides else None
+        if override is not None:
+            overrides.setdefault(endpoint.address, set()).add(override.kind)
+        is_forced_up = override is not None and override.kind == "force-up"
+        seen = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
+        lacks_role = vote == UP and lb.lacks_role_check(endpoint.address, endpoint.priority)
+        seen.add(UP if is_forced_up else UNKNOWN if lacks_role else vote)
+    health, removed = _Health(), {one.address for one in lb.removed}
+    for address, by_priority in tiers.items():
+        priority = min((p for p, seen in by_priority.items() if DOWN not in seen), default=None)
+        if priority is None:
+            health.failing.append(address)
+        if address in removed or overrides.get(address, set()) - {"force-up"}:
+            continue
+        if address in lb.visits.unseen if priority is None else UNKNOWN in by_priority[priority]:
+            health.unknown.append(address)
+            continue
+        health.known += 1
+        if priority is not None:
+            health.healthy[address] = priority
+    return health
+
+
+def _beyond_min_published(
+    lb: LoadBalancer, healthy: Mapping[str, int], failing: list[str]
+) -> list[str]:
+    """Return the failing addresses, unless `min-published` accounts for all of them."""
+    active = min(healthy.values())
+    serving = [address for address, priority in healthy.items() if priority == active]
+    if (share := lb.policy.min_share) is None:
+        return failing if len(failing) > lb.policy.min_published - len(serving) else []
+    tier = {one.address for one in lb.endpoints if one.priority == active}
+    excess = []
+    for rtype in lb.rtypes:
+        size, up, down = (
+            [a for a in some if rtype_of(a) == rtype] for some in (tier, serving, failing)
+        )
+        excess += down if len(down) > share_of(share, len(size)) - len(up) else []
+    return excess
+
+
+def _unknown_s(lb: LoadBalancer) -> float:
+    slowest_s = max((one.monitor.interval_s for one in lb.endpoints), default=0.0)
+    return max(UNKNOWN_S_MAX, UNKNOWN_INTERVALS_MAX * slowest_s)
+
+
+def _served_too_long(lb: LoadBalancer, zone: ZoneState | None) -> set[str]:
+    """Return what the name servers return for a name, if one lags beyond `verify-timeout`."""
+    if zone is None or not any(
+        lag.overdue and lag.is_fault and not lag.silent for lag in zone.lagging
+    ):
+        return set()
+    return {address for key, values in zone.answered if key.name == lb.name for address in values}

@@ -1,0 +1,59 @@
+"""Decides when the rejection of a held change (`dnslbctl drop`) lapses.
+
+Held changes are not stored: each lease holder finds them again by planning. A change that is
+missing from the list is therefore gone only if its load balancer was planned with a health state
+for every endpoint. Until then, as after a restart or a leader change, the rejection stays
+(`safety.md` 4.6).
+"""
+
+from __future__ import annotations
+
+from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
+from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher
+from dnslb.decide.zones.work_queues import WorkQueue
+from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.operator_commands import Approval, OperatorState
+
+
+def lapsed_rejections(
+    operator: OperatorState,
+    writer: WriteDispatcher,
+    guard: WithdrawalGuard,
+    unevaluated: WorkQueue,
+    context: PassContext,
+) -> list[str]:
+    """Return the ids of the rejected changes that are known to be no longer held."""
+    if not operator.dropped or context.gate.is_waiting:
+        return []
+
+    def is_known(name: str, kind: str) -> bool:
+        """Return whether a load balancer's list of held changes of this kind is complete."""
+        balancer = context.balancers.get(name)
+        if balancer is None:
+            return True
+        if name in unevaluated or not writer.has_planned(name):
+            return False
+        if balancer.unsure or balancer.due_mono is not None:
+            return False
+        if kind in ("withdrawal", "return"):
+            return balancer.desired.rule not in ("unknown", "frozen")
+        return not balancer.desired.mirrors_dns
+
+    def has_lapsed(rejection: Approval) -> bool:
+        name, kind = rejection.lb, rejection.kind
+        if not name:
+            return all(is_known(one, kind) for one in context.balancers)
+        if kind == "withdrawal" and not any(
+            guard.episode(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES
+        ):
+            return True
+        if kind == "configuration" and not writer.active_configuration.is_agreed:
+            # Keep the rejection of a configuration change while the members' configurations differ.
+            # The change is held only when the member with the differing configuration leads, and
+            # that member may become the leader again.
+            return False
+        return is_known(name, kind)
+
+    held = writer.history.held
+    return [id_ for id_, one in operator.dropped.items() if id_ not in held and has_lapsed(one)]

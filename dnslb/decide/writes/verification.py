@@ -1,0 +1,304 @@
+"""Tracks applied changes until all name servers of their zone return them."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator, Mapping
+
+from dnslb.decide.changes.record_diff import matches_our_write
+from dnslb.decide.event_log_buffer import EventLogBuffer
+from dnslb.decide.events_and_actions import Action, VerifyPropagation
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.status import explanations
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import (
+    ConfirmedRRset,
+    ExpectedRRset,
+    OldTtl,
+    RRsetKey,
+    VerificationReport,
+)
+from dnslb.model.state.decision_settings import Settings
+
+_STUCK_S_MAX, _UNVERIFIED_S_MAX = 5.0, 20.0
+"""Limits on how long verification is postponed while many DNS writes are queued.
+
+It is postponed because verification and writes compete for the CPU and the name server. It resumes
+when no write has succeeded for `_STUCK_S_MAX`, and after `_UNVERIFIED_S_MAX` at the latest.
+"""
+_ZONES_PER_BATCH = 50
+_BATCH_INTERVAL_S = 0.05
+"""The time between two batches of `_ZONES_PER_BATCH` new zones for the verifier."""
+
+
+class PropagationTracker:
+    """Tracks which applied changes the name servers do not return yet, and which servers lag.
+
+    A change is *published* once every queried server returns it. A lagging server never causes
+    another write.
+    """
+
+    def __init__(self, zones: ZoneRegistry, store: StoreClient, journal: EventLogBuffer) -> None:
+        self._zones = zones
+        self._store = store
+        self._journal = journal
+        self._settings = Settings()
+        self._expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
+        # The id of the plan of each zone's latest test write.
+        self._test_writes: dict[str, str] = {}
+        self.change_ids: dict[RRsetKey, str] = {}
+        """The id of the latest change of each RRset that awaits verification, for the log."""
+        self._revisions: dict[str, int] = {}
+        # The zones whose expected records changed since they were last sent to the verifier.
+        self._changed: set[str] = set()
+        # The zones that the verifier is watching.
+        self._watched: set[str] = set()
+        self._postponed_until_mono = float("-inf")
+        self._written_mono = float("-inf")
+        # When deferred zones are next passed to the verifier.
+        self.due_mono = float("inf")
+        self._is_leader = False
+        # The zones whose existing records have been queued for verification since this instance
+        # became the leader.
+        self._initially_queued_zones: set[str] = set()
+
+    def configure(self, settings: Settings) -> None:
+        """Use new settings, and stop verifying names that are no longer configured."""
+        self._settings = settings
+        for zone, expected in self._expected.items():
+            for key in [k for k in expected if k.name not in settings.by_name]:
+                del expected[key]
+                self._changed.add(zone)
+
+    def expect(self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now) -> None:
+        """Start verifying RRsets that were just written, replacing earlier expectations for them.
+
+        ``plans`` maps each RRset to the id of the plan that wrote it. ``zone`` must already have
+        the new records.
+        """
+        if (why := self._settings.provider_of(zone.name).unverified) is not None:
+            zone.unverified = why
+            return
+        self._written_mono = now.mono
+        expected = self._expected.setdefault(zone.name, {})
+        for key, plan_id in plans.items():
+            if key.name not in zone.behind_proxy:
+                expected[key] = ExpectedRRset(
+                    key, zone.rrsets.get(key), plan_id, now.mono, now.wall
+                )
+        self._changed.add(zone.name)
+
+    def note_test_write(self, zone: str, plan_id: str) -> None:
+        """Record that a plan only tested whether the name servers load the zone file."""
+        self._test_writes[zone] = plan_id
+
+    def confirm_proxied(
+        self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now
+    ) -> list[ExpectedRRset]:
+        """Log and return the proxied RRsets among those that the provider has just read back.
+
+        No DNS query can show their values, so the provider's API is their only verification.
+        """
+        confirmed = [
+            ExpectedRRset(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
+            for key, plan_id in plans.items()
+            if key.name in zone.behind_proxy
+        ]
+        for one in confirmed:
+            self._journal.count("published")
+            text = (
+                f"{one.key}: change verified through the provider's API; the name is proxied, "
+                "so clients do not have to wait for a TTL to expire"
+            )
+            self._log_verified(one, text, now)
+        return confirmed
+
+    def drop_outdated(self, leads: bool, now: Now) -> Iterator[None]:
+        """Stop verifying the RRsets that have changed again since they were written.
+
+        If this instance is no longer the leader, all verification stops.
+        """
+        zones, news = self._zones.by_name, self._zones.news
+        self._is_leader = leads
+        if not leads:
+            self._initially_queued_zones.clear()
+        else:
+            yield from self._verify_existing_records(now)
+        for name in self._expected.keys() & news if leads else list(self._expected):
+            zone = zones.get(name)
+            if zone is None or not leads:
+                self._expected[name] = {}
+                self._changed.add(name)
+            elif zone.revision != self._revisions.get(name):
+                self._revisions[name] = zone.revision
+                self._drop_mismatched(zone)
+        for name in news:
+            if (zone := zones.get(name)) is not None:
+                zone.is_answered = name in self._initially_queued_zones and not self._expected.get(
+                    name
+                )
+        if leads and news:
+            self._start_old_ttls(now)
+
+    def _start_old_ttls(self, now: Now) -> None:
+        """Store when each old TTL runs out, once the name servers have stopped serving it."""
+        decisions = self._store.decisions
+        old_ttls = decisions.remembered.old_ttls
+        for key, old in old_ttls.items():
+            owned = decisions.owned.get(key) if old.served_ttl else None
+            zone = None if owned is None else self._zones.by_name.get(owned.zone)
+            if zone and self._serves_less_than(old.served_ttl, key, zone):
+                old_ttls[key] = OldTtl(0, max(old.until_wall, now.wall + old.served_ttl))
+                decisions.set_owned(key, owned)
+
+    def _serves_less_than(self, ttl: int, key: RRsetKey, zone: ZoneState) -> bool:
+        """Return whether an RRset's TTL is below ``ttl`` on all servers that dnslb can query."""
+        rrset = zone.rrsets.get(key)
+        if zone.stale or key.name not in zone.names_read or (rrset and rrset.ttl >= ttl):
+            return False
+        unverified = self._settings.provider_of(zone.name).unverified or zone.unverified
+        return unverified is not None or (zone.is_answered and not zone.lagging)
+
+    def verify_actions(self, is_crowded: bool, now: Now) -> list[Action]:
+        """Return `VerifyPropagation` actions for the zones whose expected records have changed.
+
+        ``is_crowded`` is true if many DNS writes are queued. Zones that the verifier is not
+        querying yet are then postponed.
+        """
+        zones, news = self._zones.by_name, self._zones.news
+        told = self._changed & self._watched | self._next_zones(is_crowded, now)
+        actions: list[Action] = [
+            VerifyPropagation(name, dict(self._expected[name])) for name in sorted(told)
+        ]
+        self._watched |= told
+        self._changed = self._changed - told
+        for name in told | (news - self._changed):
+            if self._expected.get(name, True):
+                continue
+            del self._expected[name]
+            self._revisions.pop(name, None)
+            self._test_writes.pop(name, None)
+            self._watched.discard(name)
+            zone = zones.get(name)
+            if zone is not None and name in told:
+                zone.lagging, zone.unasked, zone.unverified = (), (), None
+                zone.answered, zone.silent, zone.not_serving = (), False, ()
+        return actions
+
+    def _next_zones(self, is_crowded: bool, now: Now) -> set[str]:
+        """Return the next batch of zones that the verifier should start to query.
+
+        The batch size is limited because each zone needs its own tasks. The batch is empty while
+        verification is postponed in favour of queued DNS writes.
+        """
+        waiting = self._changed - self._watched
+        if not (is_crowded and waiting):
+            self._postponed_until_mono = float("-inf")
+        elif self._postponed_until_mono == float("-inf"):
+            self._postponed_until_mono = now.mono + _UNVERIFIED_S_MAX
+        self.due_mono = float("inf")
+        moved_mono = max(self._written_mono, self._postponed_until_mono - _UNVERIFIED_S_MAX)
+        if now.mono < (until_mono := min(self._postponed_until_mono, moved_mono + _STUCK_S_MAX)):
+            self.due_mono = until_mono
+            return set()
+        if len(waiting) > _ZONES_PER_BATCH:
+            self.due_mono = now.mono + _BATCH_INTERVAL_S
+            return set(heapq.nsmallest(_ZONES_PER_BATCH, waiting))
+        self._postponed_until_mono = float("-inf")
+        return waiting
+
+    def _verify_existing_records(self, now: Now) -> Iterator[None]:
+        """Queue the records that are already in DNS for verification when a lease begins.
+
+        Verification results are not stored, and a restart must not hide a lagging server. Records
+        without a known owner are included, since at the first start they may already be correct.
+        """
+        zones, owned = self._zones.by_name, self._store.decisions.owned
+        for name in sorted(self._zones.news - self._initially_queued_zones):
+            if (zone := zones.get(name)) is None:
+                continue
+            if self._settings.provider_of(name).unverified is not None:
+                self._initially_queued_zones.add(name)
+                continue
+            if zone.stale or zone.read_mono is None:
+                continue
+            self._initially_queued_zones.add(name)
+            expected = self._expected.get(name, {})
+            for key, rrset in zone.rrsets.items():
+                yield
+                lb = self._settings.by_name.get(key.name)
+                if key in expected or lb is None or key.rtype not in lb.rtypes:
+                    continue
+                if key.name in zone.behind_proxy:
+                    continue
+                if (known := owned.get(key)) is None or matches_our_write(rrset, known):
+                    expected[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
+                    self._changed.add(name)
+            if expected:
+                self._expected[name] = expected
+
+    def _drop_mismatched(self, zone: ZoneState) -> None:
+        """Stop verifying RRsets that have since changed at the provider, or are now behind its
+        proxy.
+        """
+        expected = self._expected[zone.name]
+        for key, one in list(expected.items()):
+            if zone.rrsets.get(key) != one.rrset or key.name in zone.behind_proxy:
+                del expected[key]
+                self._changed.add(zone.name)
+
+    def record_result(
+        self, sighting: VerificationReport, zone: ZoneState | None, now: Now
+    ) -> list[ExpectedRRset]:
+        """Record a report from the verifier, and return the RRsets that all name
+        servers now serve.
+        """
+        if zone is None or not self._is_leader:
+            return []
+        expected = self._expected.get(sighting.zone, {})
+        published = [s for s in sighting.seen if expected.get(s.expected.key) == s.expected]
+        for seen in published:
+            del expected[seen.expected.key]
+            if seen.expected.plan_id is not None:
+                self._log_published(zone.name, seen, now)
+        self._log_overdue(zone, sighting, now)
+        zone.lagging, zone.unasked = sighting.lagging, sighting.unasked
+        zone.not_serving = sighting.not_serving
+        zone.unverified, zone.answered = sighting.unverified, sighting.answered
+        zone.silent = sighting.silent
+        return [seen.expected for seen in published]
+
+    def _log_published(self, zone: str, seen: ConfirmedRRset, now: Now) -> None:
+        self._journal.count("published")
+        if seen.expected.plan_id == self._test_writes.get(zone):
+            return  # The records are unchanged, so seeing them does not show that the test passed.
+        text = (
+            f"{seen.expected.key}: verified on all queried name servers after {seen.took_s:.2f} s"
+        )
+        self._log_verified(seen.expected, text, now)
+
+    def _log_verified(self, expected: ExpectedRRset, text: str, now: Now) -> None:
+        id_ = self.change_ids.pop(expected.key, "")
+        self._journal.log("published", text, now, plan=expected.plan_id, id=id_)
+
+    def _log_overdue(self, zone: ZoneState, report: VerificationReport, now: Now) -> None:
+        """Log when a name server's lag exceeds the verification timeout, and when it has caught up.
+
+        Each is logged once. The server counts as caught up only when it lacks no change at all,
+        even a recent one.
+        """
+        behind = {lag.server for lag in report.lagging}
+        overdue = {lag.server: lag for lag in report.lagging if lag.overdue}
+        before, zone.told_overdue = zone.told_overdue, (zone.told_overdue & behind) | overdue.keys()
+        for server, lag in overdue.items():
+            if server not in before:
+                text = explanations.describe_lag(zone.name, lag)
+                self._journal.log("not-published", text, now, server=server)
+        for server in sorted(before - behind):
+            text = f"name server {server} has caught up with the changes to {zone.name}"
+            is_dropped = report.queried is not None and server not in report.queried
+            if is_dropped or report.unverified is not None:
+                text = f"name server {server} is no longer queried for {zone.name}"
+            self._journal.log("caught-up", text, now, server=server)

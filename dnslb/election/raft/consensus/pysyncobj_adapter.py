@@ -1,0 +1,371 @@
+"""Adapts pysyncobj, which dnslb uses to count votes, advance the commit index and apply entries.
+
+No other module imports pysyncobj. Its network, log, snapshots and threads are not used. Its unsound
+parts are either replaced through `EngineHooks` or never reached; `docs/internals/decisions.md`
+lists the defects and workarounds.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Any, Protocol
+
+from pysyncobj import syncobj
+from pysyncobj.config import SyncObjConf
+from pysyncobj.node import Node
+from pysyncobj.syncobj import SyncObj
+from pysyncobj.transport import Transport
+from pysyncobj.version import VERSION
+
+from dnslb.election.raft.consensus.lease import RaftTimings
+from dnslb.election.raft.consensus.log import (
+    RaftConfiguration,
+    RaftEntry,
+    RaftInvariantError,
+    RaftLog,
+)
+
+PINNED = "0.3.17"
+
+
+class EngineHooks(Protocol):
+    """The callbacks that replace pysyncobj's own methods. Implemented by `core.RaftMember`."""
+
+    def may_campaign(self) -> bool:
+        """Return whether to start an election, now that the election timeout has expired."""
+
+    def became_candidate(self, term: int) -> None:
+        """Called when the member has become a candidate and recorded its vote for itself."""
+
+    def became_leader(self) -> None:
+        """Called when the member has won an election, before its first entry is appended."""
+
+    def became_follower(self) -> None:
+        """Called when the member stops being the leader or a candidate."""
+
+    def send_request_vote(self, peer: str, term: int, last: int, last_term: int) -> None: ...
+
+    def send_vote(self, peer: str, term: int) -> None: ...
+
+    def broadcast(self) -> None:
+        """Send entries or heartbeats to all members now."""
+
+    def apply(self, entry: RaftEntry) -> None: ...
+
+    def election_timeout_s(self) -> float:
+        """Return a new random election timeout."""
+
+
+class EngineClock:
+    """The clock that pysyncobj reads. All engines share it, so each sets it before every event."""
+
+    mono = 0.0
+
+
+class _SyncObjJournal:
+    """Exposes our `RaftLog` through pysyncobj's journal interface.
+
+    The methods that remove entries are left out on purpose: only `RaftMember` may do that.
+    """
+
+    def __init__(self, journal: RaftLog) -> None:
+        self._journal = journal
+
+    def add(self, command: bytes, position: int, term: int) -> None:
+        self._journal.append(RaftEntry(bytes(command), position, term))
+
+    def __getitem__(self, place: Any) -> Any:
+        return self._journal.entries[place]
+
+    def __len__(self) -> int:
+        return len(self._journal.entries)
+
+    def setRaftCommitIndex(self, index: int) -> None:  # noqa: N802 (its name)
+        self._journal.set_commit(index)
+
+    def getRaftCommitIndex(self) -> int:  # noqa: N802 (its name)
+        return self._journal.hard_state.commit
+
+    def setCurrentTerm(self, term: int, voted: str | None) -> None:  # noqa: N802 (its name)
+        self._journal.set_term(term, voted or "")
+
+    def getCurrentTerm(self) -> int:  # noqa: N802 (its name)
+        return self._journal.hard_state.term
+
+    def getVotedForNodeId(self) -> str | None:  # noqa: N802 (its name)
+        return self._journal.hard_state.voted or None
+
+    def onOneSecondTimer(self) -> None:  # noqa: N802 (its name)
+        """Do nothing; our log needs no periodic flush."""
+
+
+class _Poller:
+    def poll(self, _: float) -> None:
+        """Do nothing; pysyncobj has no sockets to poll here."""
+
+
+class _Transport(Transport):  # type: ignore[misc]  # pysyncobj has no types
+    """Passes pysyncobj's outgoing vote requests and votes to `EngineHooks`; it sends
+    nothing else.
+    """
+
+    def __init__(self, hooks: EngineHooks) -> None:
+        super().__init__(None, None, None)
+        self._hooks = hooks
+
+    def send(self, node: Any, message: dict[str, Any]) -> bool:
+        match message["type"]:
+            case "request_vote":
+                self._hooks.send_request_vote(
+                    node.id, message["term"], message["last_log_index"], message["last_log_term"]
+                )
+            case "response_vote":
+                self._hooks.send_vote(node.id, message["term"])
+            case kind:
+                raise RaftInvariantError(f"pysyncobj tried to send an unexpected message: {kind}")
+        return True
+
+
+FOLLOWER, CANDIDATE, LEADER = range(3)
+
+_node = lru_cache(64)(Node)
+"""Returns pysyncobj's `Node` object for a member id, cached."""
+
+
+class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
+    """pysyncobj's Raft implementation for one member, driven only by explicit calls.
+
+    Call `set_time` at the start of each event.
+    """
+
+    # The private attributes of pysyncobj that this class reads or overwrites.
+    _SyncObj__lastResponseTime: dict[Node, float]
+    _SyncObj__newAppendEntriesTime: float
+    _SyncObj__noopIDx: int | None
+    _SyncObj__otherNodes: set[Node]
+    _SyncObj__raftCommitIndex: int
+    _SyncObj__raftCurrentTerm: int
+    _SyncObj__raftElectionDeadline: float
+    _SyncObj__raftLastApplied: int
+    _SyncObj__raftLeader: Node | None
+    _SyncObj__raftMatchIndex: dict[Node, int]
+    _SyncObj__raftState: int
+    _SyncObj__readonlyNodes: set[Node]
+
+    def __init__(
+        self,
+        member: str,
+        journal: RaftLog,
+        timings: RaftTimings,
+        hooks: EngineHooks,
+        *,
+        mono: float,
+    ) -> None:
+        EngineClock.mono = mono
+        self._hooks = hooks
+        self._journal = journal
+        self._transport = _Transport(hooks)
+        # pysyncobj's constructor evaluates all our properties before it has set this attribute.
+        self._SyncObj__newAppendEntriesTime = 0.0
+        conf = SyncObjConf(
+            autoTick=False,
+            useFork=False,
+            dynamicMembershipChange=True,
+            appendEntriesUseBatch=True,
+            journalFile=_SyncObjJournal(journal),
+            commandsWaitLeader=False,
+            raftMinTimeout=timings.election_s_min,
+            raftMaxTimeout=timings.election_s_max,
+            appendEntriesPeriod=timings.heartbeat_s,
+            leaderFallbackTimeout=timings.election_s_max,
+            connectionTimeout=timings.election_s_max,
+        )
+        super().__init__(_node(member), [], conf=conf, transport=self._transport)
+        missing = sorted(SyncObjEngine.__annotations__.keys() - self.__dict__.keys())
+        if missing:
+            raise ImportError(f"pysyncobj {VERSION} lacks {', '.join(missing)}")
+
+    # ----------------------------------------------------------------------------------- state
+
+    @property
+    def role(self) -> int:
+        return self._SyncObj__raftState
+
+    @property
+    def term(self) -> int:
+        return self._SyncObj__raftCurrentTerm
+
+    @property
+    def leader(self) -> str | None:
+        node = self._SyncObj__raftLeader
+        return None if node is None else str(node.id)
+
+    @leader.setter
+    def leader(self, peer: str | None) -> None:
+        self._SyncObj__raftLeader = None if peer is None else _node(peer)
+
+    @property
+    def commit(self) -> int:
+        return self._SyncObj__raftCommitIndex
+
+    @property
+    def applied(self) -> int:
+        return self._SyncObj__raftLastApplied
+
+    @property
+    def first_own_entry(self) -> int:
+        """The index of the first entry of this process's latest term as leader, or 0 if none.
+
+        Membership changes are allowed only after it is committed.
+        """
+        return self._SyncObj__noopIDx or 0
+
+    @property
+    def heartbeat_due_at(self) -> float:
+        return self._SyncObj__newAppendEntriesTime
+
+    @heartbeat_due_at.setter
+    def heartbeat_due_at(self, mono: float) -> None:
+        self._SyncObj__newAppendEntriesTime = mono
+
+    @property
+    def election_due_at(self) -> float:
+        return self._SyncObj__raftElectionDeadline
+
+    @election_due_at.setter
+    def election_due_at(self, mono: float) -> None:
+        self._SyncObj__raftElectionDeadline = mono
+
+    def has_peer(self, peer: str) -> bool:
+        """Return whether ``peer`` is another member of the current configuration."""
+        return _node(peer) in self._SyncObj__raftMatchIndex
+
+    def match_of(self, peer: str) -> int:
+        return self._SyncObj__raftMatchIndex.get(_node(peer), 0)
+
+    def record_response(self, peer: str, match: int) -> None:
+        """Record that ``peer`` responded and has the log up to index ``match``.
+
+        A leader steps down if a quorum has not responded for too long.
+        """
+        self._SyncObj__raftMatchIndex[_node(peer)] = match
+        self._SyncObj__lastResponseTime[_node(peer)] = EngineClock.mono
+
+    # -------------------------------------------------------------------------------- events
+
+    def set_time(self, mono: float) -> None:
+        EngineClock.mono = mono
+
+    def tick(self) -> None:
+        """Run any elections, heartbeats and commits that are due, and apply committed entries."""
+        if self.role == LEADER:
+            due = self.heartbeat_due_at < EngineClock.mono or self.commit < self._journal.last
+        else:
+            due = self.election_due_at < EngineClock.mono
+        if due or self.applied < self.commit:
+            self._onTick(0.0)
+
+    def on_append_entries(self, peer: str, term: int) -> None:
+        """Acknowledge ``peer`` as the leader of ``term``, which must be at least our own term."""
+        self._deliver(peer, type="append_entries", term=term, commit_index=self.commit)
+
+    def on_request_vote(self, peer: str, term: int, last: int, last_term: int) -> None:
+        self._deliver(
+            peer, type="request_vote", term=term, last_log_index=last, last_log_term=last_term
+        )
+
+    def on_vote(self, peer: str, term: int) -> None:
+        """Count a vote. pysyncobj does not deduplicate, so call this once per voter and term."""
+        self._deliver(peer, type="response_vote", term=term)
+
+    def _deliver(self, peer: str, **message: object) -> None:
+        self._transport._onMessageReceived(_node(peer), message)
+
+    def raise_commit(self, index: int) -> None:
+        """Advance a follower's commit index to ``index``.
+
+        The caller must ensure that its log matches the leader's up to there.
+        """
+        if index > self.commit:
+            self._SyncObj__raftCommitIndex = index
+            self._journal.set_commit(index)
+
+    def restored_snapshot(self, index: int) -> None:
+        """Record that the state machine was loaded from a snapshot up to entry ``index``."""
+        self._SyncObj__raftLastApplied = index
+        self._SyncObj__raftCommitIndex = max(index, self.commit)
+
+    def step_down(self, term: int) -> None:
+        """Become a follower with no known leader, moving to ``term`` if it is higher than ours."""
+        if term > self.term:
+            self._SyncObj__setCurrentTerm(term, None)
+        self._SyncObj__setState(FOLLOWER)
+        self.leader = None
+        if self.election_due_at < EngineClock.mono:
+            self.election_due_at = EngineClock.mono + self._hooks.election_timeout_s()
+
+    def use_configuration(self, configuration: RaftConfiguration) -> None:
+        """Switch to ``configuration``, which must be the latest in the log, committed or not."""
+        others = {_node(one.id) for one in configuration.members} - {self.selfNode}
+        voters = {_node(one) for one in configuration.voters} & others
+        self._SyncObj__otherNodes, self._SyncObj__readonlyNodes = voters, others - voters
+        match, answered = self._SyncObj__raftMatchIndex, self._SyncObj__lastResponseTime
+        self._SyncObj__raftMatchIndex = {one: match.get(one, 0) for one in others}
+        self._SyncObj__lastResponseTime = {
+            one: answered.get(one, EngineClock.mono) for one in others
+        }
+
+    # ------------------------------------------------------------- pysyncobj's methods, replaced
+
+    def _checkCommandsToApply(self) -> None:  # noqa: N802 (its name)
+        """Do nothing; `RaftMember` appends proposals to the log itself."""
+
+    def _SyncObj__connectedToAnyone(self) -> bool:  # noqa: N802 (its name)
+        return self._hooks.may_campaign()
+
+    def _SyncObj__generateRaftTimeout(self) -> float:  # noqa: N802 (its name)
+        return self._hooks.election_timeout_s()
+
+    def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802 (its name)
+        self._hooks.broadcast()
+
+    def _SyncObj__setCurrentTerm(self, term: int, voted: str | None) -> None:  # noqa: N802
+        super()._SyncObj__setCurrentTerm(term, voted)
+        if voted == self.selfNode.id:
+            self._hooks.became_candidate(term)
+
+    def _SyncObj__setState(self, role: int) -> None:  # noqa: N802 (its name)
+        before = self.role
+        super()._SyncObj__setState(role)
+        if role == LEADER:
+            self._hooks.became_leader()
+        elif role == FOLLOWER and before != FOLLOWER:
+            self._hooks.became_follower()
+
+    def _SyncObj__doApplyCommand(self, command: bytes) -> None:  # noqa: N802 (its name)
+        self._hooks.apply(self._journal.entries[self.applied + 1 - self._journal.first])
+
+    def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802 (its name)
+        """Do nothing; `RaftMember` takes the snapshots."""
+
+
+METHODS = tuple(name for name in vars(SyncObjEngine) if name.startswith("_SyncObj__"))
+"""The private pysyncobj methods that `SyncObjEngine` overrides."""
+
+
+def check_pysyncobj() -> None:
+    """Raise `ImportError` unless the installed pysyncobj is the pinned release."""
+    missing = [name for name in METHODS if not hasattr(SyncObj, name)]
+    names = ("createJournal", "createPoller", "monotonicTime")
+    missing += [name for name in names if not hasattr(syncobj, name)]
+    if VERSION != PINNED or missing:
+        raise ImportError(
+            f"dnslb requires pysyncobj {PINNED}; the installed version is {VERSION}"
+            + (f" and lacks {', '.join(missing)}" if missing else "")
+        )
+
+
+check_pysyncobj()
+syncobj.createJournal = lambda given: given
+syncobj.createPoller = lambda _: _Poller()
+syncobj.monotonicTime = lambda: EngineClock.mono

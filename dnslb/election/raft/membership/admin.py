@@ -1,0 +1,752 @@
+"""Cluster administration: membership changes and the raftadmin commands.
+
+A rejected command raises `CommandRefused` with the reason, and changes nothing.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import dataclass, field, replace
+
+import msgspec
+import trio
+
+from dnslb.election.interfaces import EventRecorder
+from dnslb.election.raft.consensus.log import RaftConfiguration, RaftServer, Suffrage, majority
+from dnslb.election.raft.elector import RaftElector
+from dnslb.election.raft.membership.join_version_check import may_join
+from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.network.handshake import ProbeFailed
+from dnslb.election.raft.node import RaftNode, await_outcome
+from dnslb.election.raft.peers.forwarding import LeaderForwarding
+from dnslb.errors import CommandRefused, InvalidValue, NoLeader
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply, Role
+from dnslb.net.clock import Clock, mono_s
+
+POLL_S = 0.02
+READY_S = 3.0
+CATCH_UP_S = 20.0
+ROLL_BACK_S = 5.0
+
+
+def why_not_electable(voters: Collection[str], living: Collection[str]) -> str | None:
+    """Return why these voters could not elect a leader, or None if a quorum of them is up."""
+    needed = majority(len(voters))
+    there = sorted(set(voters) & set(living))
+    if len(there) >= needed:
+        return None
+    return (
+        f"after this change, the cluster would have {len(voters)} voters with a quorum of "
+        f"{needed}, but only {len(there)} can be reached ({', '.join(there) or 'none'}), so no "
+        "leader could be elected. First start the other voters, or remove those that are "
+        "permanently lost."
+    )
+
+
+class MembershipChanges:
+    """Adds, promotes, demotes and removes members, one command at a time.
+
+    No command may leave a cluster that cannot elect a leader. A new member becomes a voter only
+    after it has caught up with the log; if it does not, the change is rolled back.
+    """
+
+    def __init__(self, node: RaftNode, clock: Clock) -> None:
+        self._node = node
+        self._clock = clock
+        self._lock = trio.Lock()
+        # The ids of the members that are catching up before their promotion to voter.
+        self.staged: frozenset[str] = frozenset()
+
+    # -------------------------------------------------------------------------------- members
+
+    async def add(
+        self,
+        member_id: str,
+        address: str,
+        suffrage: Suffrage,
+        *,
+        previous_index: int = 0,
+        timeout_s: float = CATCH_UP_S,
+    ) -> int:
+        """Add a member, and return the log index of the resulting configuration.
+
+        Verifies which process listens at ``address``, adds it as a non-voter, and, if it is to
+        vote, promotes it once it has caught up. If nothing has to change, the current
+        configuration's index is returned.
+        """
+        async with self._lock:
+            await self._check_preconditions(previous_index)
+            before = self._configuration.find(member_id)
+            if before is not None and before.suffrage == "voter" and suffrage == "nonvoter":
+                raise CommandRefused(
+                    f"{member_id} is already a voter. To make it a non-voter, run `dnslbctl "
+                    f"raft demote-voter {member_id}`."
+                )
+            try:
+                wanted = await self._probe_member(member_id, address, suffrage)
+            except CommandRefused:
+                if before is None or (before.address, before.suffrage) != (address, suffrage):
+                    raise
+                # The member is unreachable, but it was already added with this address and voting
+                # status, so nothing has to change.
+                wanted = before
+            if before == wanted:
+                return self._node.member.journal.configuration_index
+            if before is not None and before.incarnation != wanted.incarnation:
+                if address != before.address and member_id in self._living():
+                    raise CommandRefused(
+                        f"Two instances have the id {member_id}: the member running at "
+                        f"{before.address}, and the instance at {address}. Give the instance "
+                        f"at {address} a different instance-identifier."
+                    )
+                raise CommandRefused(
+                    f"{member_id} is already a member, but now runs with a different state "
+                    f"directory. Run `dnslbctl raft remove-server {member_id}` first, then add "
+                    "it again."
+                )
+            if suffrage == "nonvoter" or (before is not None and before.suffrage == "voter"):
+                return await self._change(self._configuration.with_member(wanted))
+            return await self._promote(before, wanted, timeout_s)
+
+    async def _probe_member(self, member_id: str, address: str, suffrage: Suffrage) -> RaftServer:
+        """Return the member found at ``address``; raise `CommandRefused` if it may not join."""
+        us = self._node.identity()
+        if member_id == us.id:
+            own = self._configuration.find(member_id)
+            if own is not None and self._configuration.voters == {us.id} and suffrage == "voter":
+                return _validated_member(member_id, address, suffrage, own.incarnation)
+            if own is None or (own.address, own.suffrage) != (address, suffrage):
+                raise CommandRefused(
+                    f"{member_id} is the leader, so it cannot change its own membership. Run "
+                    "`dnslbctl raft leadership-transfer` first."
+                )
+            return own
+        taken = [one.id for one in self._configuration.members if one.address == address]
+        if taken and taken != [member_id]:
+            gone = (
+                ""
+                if taken[0] in self._living()
+                else (
+                    ", which is not responding. To replace it, run `dnslbctl raft remove-server "
+                    f"{taken[0]}` first"
+                )
+            )
+            raise CommandRefused(
+                f"{address} is already the address of the member {taken[0]}{gone}."
+            )
+        _validated_member(
+            member_id, address, suffrage, "0"
+        )  # Validate the id and address before connecting.
+        try:
+            hello = await self._node.transport.probe(member_id, address)
+        except ProbeFailed as e:
+            if e.failure.spoken or e.failure.step:
+                raise
+            step = f"start dnslb on {member_id} first, or check the address"
+            raise ProbeFailed(replace(e.failure, step=step)) from e
+        if not may_join(hello.command_version, us.command_version):
+            raise CommandRefused(
+                f"{member_id} runs an older dnslb release than the leader: upgrade it first."
+            )
+        if hello.cluster_id not in ("", us.cluster_id):
+            raise CommandRefused(
+                f"{member_id} belongs to cluster {hello.cluster_id}, not to this cluster "
+                f"({us.cluster_id}). Stop it, move its state directory away, start it without "
+                "--raft-bootstrap, and then add it."
+            )
+        return _validated_member(member_id, address, suffrage, hello.incarnation)
+
+    async def _promote(self, before: RaftServer | None, voter: RaftServer, timeout_s: float) -> int:
+        failure = f"{voter.id} did not catch up with the leader's log within {timeout_s:g} s."
+        silent = replace(voter, suffrage="nonvoter")
+        self.staged |= {voter.id}
+        try:
+            with trio.move_on_after(timeout_s):
+                if before != silent:
+                    await self._change(self._configuration.with_member(silent))
+                await self._poll_until(lambda: self._caught_up(voter.id))
+                return await self._change(self._configuration.with_member(voter))
+        except CommandRefused as e:
+            failure = str(e)
+        finally:
+            self.staged -= {voter.id}
+        await self._roll_back(before, voter.id, failure)
+        raise CommandRefused(f"{failure} The membership is unchanged.")
+
+    async def _roll_back(self, before: RaftServer | None, member_id: str, failure: str) -> None:
+        """Undo a failed promotion. Raises `CommandRefused` if that is not committed in time."""
+        old = self._configuration
+        undone = old.without(member_id) if before is None else old.with_member(before)
+        with trio.move_on_after(ROLL_BACK_S):
+            if undone != old:
+                await self._change(undone)
+            return
+        raise CommandRefused(
+            f"{failure} dnslb tried to undo the membership change for {member_id}, but a "
+            "quorum has not confirmed that yet. Check the membership with `dnslbctl raft "
+            "get-configuration`."
+        )
+
+    def _caught_up(self, member_id: str) -> bool:
+        """Return whether the member is reachable and has all committed entries."""
+        member = self._node.member
+        return member_id in self._living() and member.match_of(member_id) >= member.commit > 0
+
+    async def demote(self, member_id: str, *, previous_index: int = 0) -> int:
+        """Make a voter a non-voter, which still receives the log."""
+        async with self._lock:
+            await self._check_preconditions(previous_index)
+            before = self._require_member(member_id)
+            if before.suffrage == "nonvoter":
+                return self._node.member.journal.configuration_index
+            await self._check_electable(self._configuration.voters - {member_id})
+            demoted = replace(before, suffrage="nonvoter")
+            return await self._change(self._configuration.with_member(demoted))
+
+    async def remove(self, member_id: str, *, previous_index: int = 0) -> int:
+        """Remove a member from the cluster. Does nothing if it was already removed."""
+        async with self._lock:
+            await self._check_preconditions(previous_index)
+            node = self._node
+            was_there = member_id in node.removed_members or node.member.journal.had_member(
+                member_id
+            )
+            if was_there and self._configuration.find(member_id) is None:
+                return node.member.journal.configuration_index
+            self._require_member(member_id)
+            await self._check_electable(self._configuration.voters - {member_id})
+            return await self._change(self._configuration.without(member_id))
+
+    async def raise_epoch(self, wanted: int) -> None:
+        """Raise the cluster's epoch to ``wanted``, if it is lower."""
+        async with self._lock:
+            await self._check_preconditions(0)
+            if self._configuration.epoch < wanted:
+                await self._change(replace(self._configuration, epoch=wanted))
+
+    async def check_can_leave(self) -> None:
+        """Raise `CommandRefused` unless the other voters could elect a leader without this one.
+
+        Called before the leader hands over so that its successor can remove or demote it.
+        """
+        await self._check_preconditions(0)
+        await self._check_electable(self._configuration.voters - {self._node.member.id})
+
+    async def _check_electable(self, voters: frozenset[str]) -> None:
+        """Raise `CommandRefused` unless a quorum of ``voters`` is reachable.
+
+        Waits up to one election timeout first, since a new leader has not heard from everyone yet.
+        """
+        if not voters:
+            only = ", ".join(self._configuration.voters)
+            raise CommandRefused(
+                f"{only} is the only voter; without it, no leader could be elected."
+            )
+        with trio.move_on_after(self._node.member.settings.timings.election_s_max):
+            await self._poll_until(lambda: why_not_electable(voters, self._living()) is None)
+        refusal = why_not_electable(voters, self._living())
+        if refusal is not None:
+            raise CommandRefused(refusal)
+
+    # ---------------------------------------------------------------------------------- parts
+
+    @property
+    def _configuration(self) -> RaftConfiguration:
+        return self._node.member.configuration
+
+    def _require_member(self, member_id: str) -> RaftServer:
+        found = self._configuration.find(member_id)
+        if found is None:
+            raise CommandRefused(
+                f"{member_id} is not a member; `dnslbctl members` lists the members."
+            )
+        return found
+
+    def _refuse_unless_leading(self) -> None:
+        member = self._node.member
+        if member.role != "leader":
+            where = f"; the leader is {member.leader}" if member.leader else ""
+            raise CommandRefused(f"{member.id} is not the leader{where}.")
+
+    async def _check_preconditions(self, previous_index: int) -> None:
+        """Check the preconditions of a membership change, and raise `CommandRefused` if one fails.
+
+        This member must be the leader, and ``previous_index`` must be 0 or the index of the current
+        configuration.
+        """
+        member = self._node.member
+        with trio.move_on_after(READY_S):
+            await self._poll_until(lambda: member.role != "leader" or member.ready)
+        self._refuse_unless_leading()
+        now = self._node.member.journal.configuration_index
+        if previous_index not in (0, now):
+            raise CommandRefused(
+                f"PREVIOUS_INDEX is {previous_index}, but the membership last changed at log "
+                f"index {now}, so nothing was changed. Review the membership with `dnslbctl "
+                "members` and try again."
+            )
+
+    def _living(self) -> frozenset[str]:
+        """Return this leader and the members that responded within the election timeout."""
+        member = self._node.member
+        since = self._clock.now().mono - member.settings.timings.election_s_min
+        ids = (one.id for one in self._configuration.members)
+        heard = (one for one in ids if (member.heard_at(one) or since - 1) >= since)
+        return frozenset({member.id, *heard})
+
+    async def _change(self, new: RaftConfiguration) -> int:
+        finished = await await_outcome(self._node, lambda: self._node.propose_configuration(new))
+        if finished is None or finished.outcome != "applied":
+            raise CommandRefused(
+                "Leadership was lost during the membership change, so it may or may not have "
+                "been applied. Check with `dnslbctl raft get-configuration`."
+            )
+        return finished.index
+
+    async def _poll_until(self, condition: Callable[[], bool]) -> None:
+        while not condition():  # noqa: ASYNC110 (several sources, and rarely asked)
+            await trio.sleep(POLL_S)
+
+
+def _validated_member(
+    member_id: str, address: str, suffrage: Suffrage, incarnation: str
+) -> RaftServer:
+    try:
+        return RaftServer(member_id, address, suffrage, incarnation)
+    except InvalidValue as e:
+        raise CommandRefused(f"{e}.") from e
+
+
+# -------------------------------------------------------------------------- async operations
+
+KEPT_MAX = 100
+KEPT_S = 3600.0
+
+
+@dataclass(eq=False)
+class _Operation:
+    what: str
+    begun_at: float
+    over: trio.Event = field(default_factory=trio.Event)
+    end: ClusterReply | CommandRefused | None = None
+
+
+class AsyncOperations:
+    """Runs mutating commands in the background, each identified by a token.
+
+    An operation continues if its caller disconnects. The number of operations is limited, and
+    results are discarded after an hour.
+    """
+
+    def __init__(self) -> None:
+        self._operations_by_token: dict[str, _Operation] = {}
+        self._nursery: trio.Nursery | None = None
+
+    async def run(self) -> None:
+        """Run the operations until cancelled."""
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            await trio.sleep_forever()
+
+    def begin(self, what: str, work: Callable[[], Awaitable[ClusterReply]]) -> str:
+        """Start an operation and return its token.
+
+        Raises `CommandRefused` if there are too many.
+        """
+        self._prune()
+        if self._nursery is None or len(self._operations_by_token) >= KEPT_MAX:
+            raise CommandRefused(
+                f"Too many raft commands ({KEPT_MAX}) are running or have stored results. Try "
+                "again later, or discard finished ones with `dnslbctl raft forget TOKEN`."
+            )
+        token = secrets.token_hex(8)
+        one = self._operations_by_token[token] = _Operation(what, mono_s())
+        self._nursery.start_soon(self._run_operation, one, work)
+        return token
+
+    async def _run_operation(
+        self, one: _Operation, work: Callable[[], Awaitable[ClusterReply]]
+    ) -> None:
+        try:
+            one.end = await work()
+        except CommandRefused as refused:
+            one.end = refused
+        finally:
+            one.over.set()
+
+    def has_token(self, token: str) -> bool:
+        """Return whether this member issued the token and still has its operation."""
+        return token in self._operations_by_token
+
+    async def wait(self, token: str) -> ClusterReply:
+        """Wait for an operation's result. Raises `CommandRefused` if it failed or is unknown."""
+        one = self._operations_by_token.get(token)
+        if one is None:
+            raise CommandRefused(
+                f"unknown operation token {token[:40]!r}. A token is valid only on the member "
+                "that issued it, and expires after an hour or when you run `dnslbctl raft "
+                "forget`"
+            )
+        await one.over.wait()
+        if one.end is None:
+            raise CommandRefused(f"{one.what} was interrupted; check whether it took effect")
+        if isinstance(one.end, CommandRefused):
+            raise one.end
+        return one.end
+
+    def forget(self, token: str) -> None:
+        """Discard a finished operation.
+
+        Raises `CommandRefused` if it is unknown or still running.
+        """
+        one = self._operations_by_token.get(token)
+        if one is None:
+            raise CommandRefused(f"unknown operation token {token[:40]!r}")
+        if not one.over.is_set():
+            raise CommandRefused(
+                f"{one.what} is still running; wait for it first with `dnslbctl raft await {token}`"
+            )
+        del self._operations_by_token[token]
+
+    def _prune(self) -> None:
+        now = mono_s()
+        for token, one in list(self._operations_by_token.items()):
+            if one.over.is_set() and now > one.begun_at + KEPT_S:
+                del self._operations_by_token[token]
+
+
+# -------------------------------------------------------------------------- raftadmin commands
+
+ARGUMENTS: Mapping[str, int] = {
+    **dict.fromkeys(("add_nonvoter", "add_voter"), 3),
+    **dict.fromkeys(("apply_log", "demote_voter", "remove_server"), 2),
+    "leadership_transfer_to_server": 2,
+    **dict.fromkeys(("await", "forget"), 1),
+    **dict.fromkeys(("applied_index", "barrier", "get_configuration", "last_contact"), 0),
+    **dict.fromkeys(("last_index", "leader", "leadership_transfer", "shutdown"), 0),
+    **dict.fromkeys(("snapshot", "state", "stats", "verify_leader"), 0),
+}
+MUTATING_COMMANDS = frozenset(
+    (
+        *("add_nonvoter", "add_voter", "apply_log", "barrier", "demote_voter"),
+        *("leadership_transfer", "leadership_transfer_to_server", "remove_server"),
+    )
+)
+_TAKE_PREVIOUS_INDEX = frozenset(("add_nonvoter", "add_voter", "demote_voter", "remove_server"))
+TOKEN_COMMANDS = frozenset(("await", "forget"))
+LEADER_COMMANDS = MUTATING_COMMANDS | TOKEN_COMMANDS | {"verify_leader"}
+READ_ONLY = frozenset(("applied_index", "get_configuration", "last_index", "state", "stats"))
+"""Commands that only read this member's local state."""
+OPAQUE_BYTES_MAX = 64 * 1024
+NEW_LEADER_S = 5.0
+SHUTDOWN_AFTER_S = 0.2
+"""The delay before shutting down, so that the response still reaches the caller."""
+_STATES: Mapping[Role, str] = {"leader": "LEADER", "candidate": "CANDIDATE"}
+_encode = msgspec.msgpack.Encoder().encode
+
+
+@dataclass(eq=False)
+class RaftCommands:
+    """Executes the twenty raftadmin commands.
+
+    Mutating commands are forwarded to the leader, which logs who sent them.
+    """
+
+    node: RaftNode
+    clock: Clock
+    elector: RaftElector
+    membership: MembershipChanges
+    forwarding: LeaderForwarding
+    operations: AsyncOperations
+    removals: RemovalNotices
+    note: EventRecorder
+    stop: Callable[[], None]
+    """Asks the daemon to shut down."""
+    _is_stopping: bool = field(default=False, init=False)
+
+    def __post_init__(self) -> None:
+        self._changes: Mapping[str, Callable[[ClusterCommand], Awaitable[ClusterReply]]] = {
+            "add_nonvoter": self._add,
+            "add_voter": self._add,
+            "apply_log": self._append,
+            "barrier": self._append,
+            "demote_voter": self._remove_or_demote,
+            "leadership_transfer": self._transfer,
+            "leadership_transfer_to_server": self._transfer,
+            "remove_server": self._remove_or_demote,
+        }
+        self._queries: Mapping[str, Callable[[], ClusterReply]] = {
+            "applied_index": lambda: _index_reply(self.node.member.applied),
+            "get_configuration": self._configuration,
+            "last_contact": self._last_contact,
+            "last_index": lambda: _index_reply(self.node.member.journal.last),
+            "snapshot": self._snapshot,
+            "state": self._state,
+            "stats": self._stats,
+        }
+
+    async def execute(self, command: ClusterCommand) -> ClusterReply:
+        """Execute a command locally, or forward it to the leader. Raises `CommandRefused`."""
+        await trio.lowlevel.checkpoint()
+        self._check(command)
+        if command.name in LEADER_COMMANDS:
+            if command.name in TOKEN_COMMANDS and self.operations.has_token(command.arguments[0]):
+                # A former leader still has the results of the operations that it started.
+                return await self.execute_as_leader(command)
+            return await self._route_to_leader(command)
+        if command.name == "leader":
+            return await self._leader()
+        if command.name == "shutdown":
+            return await self._shutdown(command)
+        return self._queries[command.name]()
+
+    def _check(self, command: ClusterCommand) -> None:
+        name, given = command.name, len(command.arguments)
+        if name not in ARGUMENTS:
+            raise CommandRefused(f"unknown raft command {name[:40]!r}")
+        if given != ARGUMENTS[name]:
+            raise CommandRefused(f"{name} takes {ARGUMENTS[name]} arguments, not {given}")
+        if command.background and name not in MUTATING_COMMANDS:
+            raise CommandRefused(
+                f"{name} does not support --async, which applies only to commands that change "
+                "something"
+            )
+
+    async def _route_to_leader(self, command: ClusterCommand) -> ClusterReply:
+        leader = await self.forwarding.find_leader()
+        if leader != self.node.member.id:
+            return await self.forwarding.forward_raft_command(leader, command)
+        return await self.execute_as_leader(command)
+
+    async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply:
+        """Execute a leader-only command on this member."""
+        self._check(command)
+        operations = self.operations
+        if command.name == "verify_leader":
+            return await self._verify_leader()
+        if command.name == "await":
+            return await operations.wait(command.arguments[0])
+        if command.name == "forget":
+            operations.forget(command.arguments[0])
+            return OK
+        doing = self._changes[command.name]
+
+        async def work() -> ClusterReply:
+            try:
+                return await doing(command)
+            except CommandRefused as refused:
+                why = str(refused).removesuffix(".")
+                text = f'the command "raft {_command_line(command)}" failed: {why}'
+                self.note("raft-refused", text, by=command.by)
+                raise
+
+        token = operations.begin(command.name, work)
+        if command.background:
+            return ClusterReply((f'operation_token: "{token}"',), {"operation_token": token})
+        reply = await operations.wait(token)
+        operations.forget(token)
+        return reply
+
+    # ---------------------------------------------------------------------------- changes
+
+    async def _add(self, command: ClusterCommand) -> ClusterReply:
+        member_id, address, previous = command.arguments
+        suffrage: Suffrage = "voter" if command.name == "add_voter" else "nonvoter"
+        before = self.node.member.journal.configuration_index
+        previous_index = _parse_index(previous, "previous_index")
+        index = await self.membership.add(
+            member_id, address, suffrage, previous_index=previous_index
+        )
+        if index != before:
+            text = f"{member_id} at {address} became a {suffrage}"
+            self.note("membership", f"{text}, by {command.by}", by=command.by, index=index)
+        return _index_reply(index)
+
+    async def _remove_or_demote(self, command: ClusterCommand) -> ClusterReply:
+        member_id, previous = command.arguments
+        previous_index = _parse_index(previous, "previous_index")
+        if member_id == self.node.member.id:
+            return await self._remove_self(command)
+        membership = self.membership
+        removes = command.name == "remove_server"
+        take = membership.remove if removes else membership.demote
+        before = self.node.member.journal.configuration_index
+        index = await take(member_id, previous_index=previous_index)
+        if index == before:
+            gone = f"# {member_id} was removed before: nothing was left to do"
+            return _index_reply(index, *[gone] * removes)
+        if removes:
+            self.removals.announce(member_id, command.by, index)
+        what = "was removed from the cluster" if removes else "was demoted to a nonvoter"
+        text = f"{member_id} {what} by {command.by}"
+        self.note("membership", text, by=command.by, index=index)
+        return _index_reply(index)
+
+    async def _remove_self(self, command: ClusterCommand) -> ClusterReply:
+        """Hand over the leadership, and have the successor remove or demote this member."""
+        await self.membership.check_can_leave()
+        successor, _ = await self.elector.hand_over(None)
+        with trio.move_on_after(NEW_LEADER_S):
+            while successor not in self.node.transport.peers:
+                await self.node.wait_event()
+        return await self.forwarding.forward_raft_command(successor, command)
+
+    async def _append(self, command: ClusterCommand) -> ClusterReply:
+        data = b""
+        if command.name == "apply_log":
+            data = _encode([one.encode() for one in command.arguments])
+            if len(data) > OPAQUE_BYTES_MAX:
+                raise CommandRefused(f"apply_log takes at most {OPAQUE_BYTES_MAX} bytes")
+        finished = await await_outcome(self.node, lambda: self.node.propose_opaque(data))
+        if finished is None or finished.outcome != "applied":
+            raise CommandRefused(
+                "leadership was lost before a quorum confirmed the log entry, so it may or may "
+                "not have been applied"
+            )
+        return _index_reply(finished.index)
+
+    async def _transfer(self, command: ClusterCommand) -> ClusterReply:
+        member, target = self.node.member, None
+        if command.arguments:
+            target, address = command.arguments
+            known = member.configuration.find(target)
+            if known is None:
+                raise CommandRefused(
+                    f"{target} is not a member; `dnslbctl members` lists the members."
+                )
+            if known.address != address:
+                raise CommandRefused(f"the address of {target} is {known.address}, not {address}")
+            if known.suffrage != "voter":
+                raise CommandRefused(f"{target} is not a voter, so it cannot become the leader.")
+        if target == member.id:
+            return self._leader_reply(member.id, member.term)
+        successor, term = await self.elector.hand_over(target)
+        text = f"leadership transferred to {successor} (term {term}), by {command.by}"
+        self.note("transfer", text, by=command.by, term=term)
+        return self._leader_reply(successor, term)
+
+    def _leader_reply(self, leader: str, term: int) -> ClusterReply:
+        known = self.node.member.configuration.find(leader)
+        address = known.address if known is not None else ""
+        lines = (f'id: "{leader}"', f'address: "{address}"', f"term: {term}")
+        return ClusterReply(lines, {"id": leader, "address": address, "term": term})
+
+    async def _shutdown(self, command: ClusterCommand) -> ClusterReply:
+        self.note("shutdown", f"shutdown requested by {command.by}", by=command.by)
+        self._is_stopping = True
+
+        async def stop() -> ClusterReply:
+            await trio.sleep(SHUTDOWN_AFTER_S)
+            self.stop()
+            return OK
+
+        self.operations.begin("shutdown", stop)
+        return OK
+
+    # ------------------------------------------------------------------------- queries
+
+    async def _leader(self) -> ClusterReply:
+        leader = await self.forwarding.find_leader()
+        known = self.node.member.configuration.find(leader)
+        if known is None:
+            raise NoLeader(f"the leader is {leader}, but this member does not know its address yet")
+        lines = (f'id: "{known.id}"', f'address: "{known.address}"')
+        return ClusterReply(lines, {"id": known.id, "address": known.address})
+
+    async def _verify_leader(self) -> ClusterReply:
+        member = self.node.member
+        if member.role != "leader":
+            raise CommandRefused(f"{member.id} is no longer the leader")
+        if not await self.node.verify_leader(member.settings.timings.election_s_max):
+            raise CommandRefused(
+                f"{member.id} may no longer be the leader: a quorum of voters did not confirm its "
+                "leadership"
+            )
+        return OK
+
+    def _configuration(self) -> ClusterReply:
+        member = self.node.member
+        lines, servers = [], []
+        for one in member.configuration.members:
+            suffrage = one.suffrage.upper()
+            lines.append(f'suffrage: {suffrage} id: "{one.id}" address: "{one.address}"')
+            servers.append({"suffrage": suffrage, "id": one.id, "address": one.address})
+        index = member.journal.configuration_index
+        return ClusterReply(tuple(lines), {"servers": servers, "index": index})
+
+    def _contact_age_s(self) -> float | None:
+        """Return the seconds since the last message from the leader, or None if there was none.
+
+        On the leader itself, this is the time since a quorum last responded.
+        """
+        member, now = self.node.member, self.clock.now().mono
+        if member.role != "leader":
+            at = member.last_contact_at
+            return None if at is None else now - at
+        voters = member.configuration.voters
+        heard = sorted(
+            (now if one == member.id else member.heard_at(one) or float("-inf") for one in voters),
+            reverse=True,
+        )
+        at = heard[len(voters) // 2]
+        return None if at == float("-inf") else now - at
+
+    def _last_contact(self) -> ClusterReply:
+        age_s = self._contact_age_s()
+        if age_s is None:
+            raise CommandRefused("no contact with a leader since this member started")
+        nano = int((self.clock.now().wall - age_s) * 1e9)
+        return ClusterReply((f"unix_nano: {nano}",), {"unix_nano": nano})
+
+    def _snapshot(self) -> ClusterReply:
+        self.node.snapshot()
+        return OK
+
+    def _state(self) -> ClusterReply:
+        state = _STATES.get(self.node.member.role, "FOLLOWER")
+        state = "SHUTDOWN" if self._is_stopping else state
+        return ClusterReply((f"state: {state}",), {"state": state})
+
+    def _stats(self) -> ClusterReply:
+        member, age_s = self.node.member, self._contact_age_s()
+        journal, configuration = member.journal, member.configuration
+        contact = "never" if age_s is None else f"{max(age_s, 0.0) * 1000:.3f}ms"
+        servers = ", ".join(
+            f"{{{one.suffrage} {one.id} {one.address}}}" for one in configuration.members
+        )
+        values: dict[str, object] = {
+            "state": _STATES.get(member.role, "FOLLOWER").capitalize(),
+            "term": member.term,
+            "last_log_index": journal.last,
+            "commit_index": member.commit,
+            "applied_index": member.applied,
+            "last_snapshot_index": journal.snapshot.index if journal.snapshot else 0,
+            "num_peers": len(configuration.voters - {member.id}),
+            "last_contact": contact,
+            "latest_configuration": f"[{servers}]",
+            "fsm_pending": member.commit - member.applied,
+            "protocol_version": member.settings.command_version,
+        }
+        return ClusterReply(tuple(f"{key}: {value}" for key, value in values.items()), values)
+
+
+OK = ClusterReply(("ok",), {"ok": True})
+
+
+def _index_reply(index: int, *comments: str) -> ClusterReply:
+    return ClusterReply((f"index: {index}", *comments), {"index": index})
+
+
+def _parse_index(text: str, name: str) -> int:
+    if not (text.isascii() and text.isdecimal()) or len(text) > 18:
+        raise CommandRefused(f"{name}: expected a whole number, not {text[:40]!r}")
+    return int(text)
+
+
+def _command_line(command: ClusterCommand) -> str:
+    """Return the command as typed, without the default PREVIOUS_INDEX that clients append."""
+    arguments = command.arguments
+    if command.name in _TAKE_PREVIOUS_INDEX and arguments[-1] == "0":
+        arguments = arguments[:-1]
+    return " ".join((command.name, *arguments))[:300]

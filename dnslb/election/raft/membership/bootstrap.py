@@ -1,0 +1,164 @@
+"""Bootstraps a cluster from a static list of initial members (``-raft-first-members``).
+
+The members start with empty directories. The one with the lowest id is the bootstrap member: it
+waits until it has reached all the others and none of them belongs to a cluster. It then creates a
+cluster in which it is the only voter, and promotes the others as `add_voter` does. The cluster
+writes nothing until all of them are voters (`safety.md` 5.3). So if two bootstrap members use the
+same list, at most one of their clusters can ever write.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from contextlib import suppress
+
+import trio
+
+from dnslb.election.raft import alert_text
+from dnslb.election.raft.consensus.lease import PROFILES, promise_s
+from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
+from dnslb.election.raft.membership.admin import MembershipChanges
+from dnslb.election.raft.membership.join_version_check import may_join
+from dnslb.election.raft.network.handshake import (
+    ConnectionFailure,
+    Hello,
+    ProbeFailed,
+    summarize_failures,
+)
+from dnslb.election.raft.node import RaftNode
+from dnslb.errors import CommandRefused
+from dnslb.model.election.lease import next_epoch
+from dnslb.net.clock import Clock
+
+PROBE_INTERVAL_S = 0.5
+"""The interval between attempts to reach the missing members."""
+OTHER_CLUSTER_GRACE_S = 5.0
+"""How long to wait before alerting that another initial member already belongs to a cluster.
+
+Usually that is the bootstrap member, which is about to add this one.
+"""
+OLD_LEASE_S = max(promise_s(profile.lease_s) for profile in PROFILES.values())
+"""How long a newly bootstrapped cluster waits before it may write DNS.
+
+A host that lost its state directory may have acknowledged a leader's lease in an earlier cluster.
+That lease has certainly expired once the host has been a voter in the new cluster for this long.
+"""
+
+
+class ClusterBootstrap:
+    """One initial member's part in bootstrapping the cluster.
+
+    ``first_members`` maps each initial member's id to its address, and is empty without
+    ``-raft-first-members``. ``may_found`` is False if this member must not bootstrap, because it
+    may be an existing member under a new name.
+    """
+
+    def __init__(
+        self,
+        node: RaftNode,
+        membership: MembershipChanges,
+        clock: Clock,
+        first_members: Mapping[str, str],
+        *,
+        may_found: bool,
+    ) -> None:
+        self._node = node
+        self._membership = membership
+        self._clock = clock
+        me = node.member.id
+        self._others = {one: at for one, at in first_members.items() if one != me}
+        self.is_planned = me in first_members
+        self._is_bootstrap_member = may_found and me == min(first_members, default=None)
+        self._address = first_members.get(me, "")
+        self._failures: dict[str, ConnectionFailure] = {}
+        self._peers_with_cluster_id: dict[str, tuple[float, str]] = {}
+        self._peer_hellos: dict[str, Hello] = {}
+
+    async def run(self) -> None:
+        """Take part in the bootstrap, and return once the cluster is allowed to write."""
+        member = self._node.member
+        while self.is_planned and not member.configuration.cluster_id:
+            await self._probe_all()
+            if self._is_bootstrap_member and len(self._peer_hellos) == len(self._others):
+                self._node.bootstrap(self._first_configuration())
+            await trio.sleep(PROBE_INTERVAL_S)
+        while not member.has_begun:
+            if member.ready:
+                await self._finish_bootstrap()
+                await trio.sleep(PROBE_INTERVAL_S)
+            else:
+                await self._node.wait_event()
+
+    async def _probe_all(self) -> None:
+        """Probe all other initial members concurrently for their identities."""
+        self._peer_hellos = {}
+        async with trio.open_nursery() as nursery:
+            for one, address in self._others.items():
+                nursery.start_soon(self._probe_member, one, address)
+
+    async def _probe_member(self, peer: str, address: str) -> None:
+        since, _ = self._peers_with_cluster_id.pop(peer, (self._clock.now().mono, ""))
+        try:
+            hello = await self._node.transport.probe(peer, address)
+        except ProbeFailed as refused:
+            self._failures[peer] = refused.failure
+            return
+        if not may_join(hello.command_version, self._node.member.settings.command_version):
+            self._failures[peer] = ConnectionFailure(
+                f"{peer} runs an older dnslb version", step=f"upgrade dnslb on {peer}"
+            )
+            return
+        self._failures.pop(peer, None)
+        if hello.cluster_id:
+            self._peers_with_cluster_id[peer] = since, hello.cluster_id
+        else:
+            self._peer_hellos[peer] = hello
+
+    def _first_configuration(self) -> RaftConfiguration:
+        incarnation = self._node.member.journal.incarnation
+        us = RaftServer(self._node.member.id, self._address, "voter", incarnation)
+        others = (
+            RaftServer(one, address, "nonvoter", self._peer_hellos[one].incarnation)
+            for one, address in self._others.items()
+        )
+        return RaftConfiguration(
+            secrets.token_hex(8), BOOTSTRAP_EPOCH, tuple(sorted((us, *others)))
+        )
+
+    async def _finish_bootstrap(self) -> None:
+        """As the leader, promote all initial members to voters, and then set the first epoch."""
+        for one in self._nonvoters():
+            with suppress(CommandRefused):
+                await self._membership.add(one.id, one.address, "voter")
+        if not self._nonvoters():
+            await trio.sleep(OLD_LEASE_S)
+            with suppress(CommandRefused):
+                wall = self._clock.now().wall
+                await self._membership.raise_epoch(next_epoch(wall, BOOTSTRAP_EPOCH))
+
+    def _nonvoters(self) -> tuple[RaftServer, ...]:
+        members = self._node.member.configuration.members
+        return tuple(one for one in members if one.suffrage == "nonvoter")
+
+    # --------------------------------------------------------------------------------- for people
+
+    def waiting_alert(self) -> alert_text.AlertText | None:
+        """Return an alert about what the bootstrap is waiting for, or None."""
+        member = self._node.member
+        if member.configuration.cluster_id:
+            names = [one.id for one in self._nonvoters()]
+            is_founding = member.configuration.epoch == BOOTSTRAP_EPOCH
+            return alert_text.bootstrap_incomplete_alert(names) if is_founding and names else None
+        if self._peers_with_cluster_id:
+            there = min(self._peers_with_cluster_id)
+            since, cluster_id = self._peers_with_cluster_id[there]
+            if self._clock.now().mono < since + OTHER_CLUSTER_GRACE_S:
+                return None
+            return alert_text.missed_bootstrap_alert(member.id, self._address, there, cluster_id)
+        if not self._failures:
+            return None
+        failures = sorted(self._failures.items())
+        causes = summarize_failures(self._failures, self._others)
+        step = next((one.step for _, one in failures if one.step), "")
+        return alert_text.bootstrap_unreachable_alert(member.id, self._failures, causes, step)

@@ -1,0 +1,91 @@
+"""Tracks which members were removed from the cluster and by whom, to inform the operator.
+
+Consensus does not depend on these notices. The leader that removes a member notifies all connected
+peers, including the removed one. A removed member that connects later finds out when its handshake
+is rejected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from dnslb.api.codec import to_time
+from dnslb.election.interfaces import EventRecorder
+from dnslb.election.raft.network.handshake import ConnectionFailure
+from dnslb.election.raft.network.peer_messages import MemberRemovedMessage, PeerMessage
+from dnslb.election.raft.node import RaftNode
+from dnslb.net.clock import Clock
+
+REMEMBERED_MAX = 64
+
+
+class RemovalNotices:
+    """Sends and receives notices about removed members.
+
+    ``send`` sends a message to a peer, without guaranteed delivery.
+    """
+
+    def __init__(
+        self,
+        node: RaftNode,
+        clock: Clock,
+        note: EventRecorder,
+        send: Callable[[str, PeerMessage], None],
+    ) -> None:
+        self._node = node
+        self._clock = clock
+        self._note = note
+        self._send = send
+        self._own_removal: tuple[float, str] | None = None
+
+    def announce(self, member_id: str, by: str, index: int) -> None:
+        """Notify all peers that this leader removed a member for the operator ``by``."""
+        self._remember(MemberRemovedMessage(member_id, by[:300], index, 0.0))
+        for peer in self._node.transport.peers:
+            self._send(peer, MemberRemovedMessage(member_id, by[:300], index, 0.0))
+
+    def receive(self, removal: MemberRemovedMessage) -> None:
+        words = self._remember(removal)
+        if removal.id == self._node.member.id:
+            self._mark_self_removed(f"{removal.id} was removed from the cluster {words}")
+
+    def _remember(self, removal: MemberRemovedMessage) -> str:
+        at = to_time(round(self._clock.now().wall - removal.age_s))
+        words = f"by {removal.by} at {at}"
+        known = self._node.removed_members
+        known.pop(removal.id, None)
+        known[removal.id] = words
+        while len(known) > REMEMBERED_MAX:
+            del known[next(iter(known))]
+        return words
+
+    def on_handshake_refused(self, failure: ConnectionFailure) -> None:
+        """Record that the leader rejected our handshake because this member was removed."""
+        before = self.own_removal_message
+        if before is None:
+            us = self._node.member.id
+            before = f"the leader reports that {failure.reason}"
+            self._node.removed_members[us] = "(as reported by the leader)"
+        self._mark_self_removed(before)
+
+    def _mark_self_removed(self, sentence: str) -> None:
+        is_news = self.own_removal_message is None
+        self._own_removal = (self._clock.now().mono, sentence)
+        if is_news:
+            self._note("membership", sentence)
+
+    @property
+    def own_removal_message(self) -> str | None:
+        """The message that this member was removed, or None if it was not.
+
+        The notice is cleared once a leader contacts this member again.
+        """
+        member = self._node.member
+        if self._own_removal is None:
+            return None
+        heard_at = member.last_contact_at
+        if member.role == "leader" or (heard_at is not None and heard_at > self._own_removal[0]):
+            self._own_removal = None
+            self._node.removed_members.pop(member.id, None)
+            return None
+        return self._own_removal[1]

@@ -1,0 +1,689 @@
+"""The handshake between Raft members: framing, identity checks, and detection of cloned members.
+
+A connection is set up in three stages:
+
+1. Greeting. Each side sends a `Hello` with its id, cluster id and incarnation, or a
+   `HandshakeRefusal` (see `why_refused`).
+2. Clone check. Both sides exchange a `RunIdMessage` and then a `CloneCheckResult` (see
+   `CloneDetector`). This and the next stage are skipped if one side runs 0.1.0.
+3. Admission. Each side sends `HandshakeComplete` once all reachable voters have accepted it. Raft
+   messages follow.
+
+A copy of a member's directory must never participate alongside the original. So each process stores
+a new random *run id* in its directory, and each member remembers the last run id that it accepted
+from each peer. A stale copy lacks that run id. A copy of a running member has it, so the original
+is challenged to create a new one as soon as a second process appears under its name.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter, deque
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Annotated, Literal, Protocol, Self, TypeVar
+
+import msgspec
+import trio
+from msgspec import Meta, Struct
+
+from dnslb.api import legacy_text
+from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER, RefusalKind
+from dnslb.election.raft.alert_text import (
+    OTHER_CLUSTER,
+    add_voter_command,
+    join_names,
+    replace_member_commands,
+)
+from dnslb.election.raft.consensus.log import RaftConfiguration, decode
+from dnslb.errors import CommandRefused, InvalidValue
+
+_encode = msgspec.msgpack.Encoder().encode
+
+# ------------------------------------------------------------------------- frames and greeting
+#
+# The handshake on the wire. A frame is a four-byte big-endian length, followed by that many bytes:
+#
+#     MAGIC  frame(Hello) ──►               from the side that connected
+#          ◄── frame(Hello | HandshakeRefusal)
+#     frame(RunIdMessage), frame(CloneCheckResult), frame(HandshakeComplete)
+#                                           from both, if both support run ids
+#     frame(message) ◄──► frame(message)
+
+MAGIC = b"\x00dnslb\x00\x01"
+"""The first bytes of a Raft connection.
+
+The leading zero distinguishes it from HTTP and TLS, and the last byte is the protocol version.
+"""
+
+HELLO_BYTES_MAX = 2048
+SENTENCE_LENGTH_MAX = 500
+_LENGTH = struct.Struct(">I")
+
+_Id = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._-]{1,128}\Z")]
+_Token = Annotated[str, Meta(pattern=r"\A[0-9a-f]{0,64}\Z")]
+
+
+class Hello(Struct, frozen=True, array_like=True, tag="hello", forbid_unknown_fields=True):
+    """The first handshake message, in which each side identifies itself."""
+
+    id: _Id
+    to: _Id
+    """The member id that the sender expects the receiver to have."""
+    cluster_id: _Token
+    """The sender's cluster id, or "" if it has not joined a cluster yet."""
+    incarnation: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
+    command_version: Annotated[int, Meta(ge=1, le=255)]
+    purpose: Literal["member", "probe"] = "member"
+    """Why the sender connects: "probe" if it only wants to learn the receiver's identity."""
+
+
+class HandshakeRefusal(
+    Struct, frozen=True, array_like=True, tag="refusal", forbid_unknown_fields=True
+):
+    """The response to a `Hello` that is rejected, with the reason."""
+
+    sentence: Annotated[str, Meta(max_length=SENTENCE_LENGTH_MAX)]
+    removed: bool = False
+    """Whether the sender is the leader of the cluster from which the receiver was removed."""
+
+
+RUNS_SINCE = 3
+"""The first command version that supports run ids. 0.1.0 announces version 2, and rejects a `Hello`
+with unknown fields, so run ids are exchanged in separate messages.
+"""
+
+
+class RunIdMessage(Struct, frozen=True, array_like=True, tag="introduction"):
+    """The handshake message that carries run ids. Later releases may add fields."""
+
+    run: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
+    """The run id of the sending process (see `CloneDetector`)."""
+    accepted: _Token
+    """The receiver's run id that the sender last accepted, or "" if none."""
+    address: Annotated[str, Meta(max_length=300)]
+    """The sender's configured address, used only in messages to the operator."""
+
+
+class CloneCheckResult(Struct, frozen=True, array_like=True, tag="verdict"):
+    """The handshake message that reports the result of the clone check."""
+
+    has_run: bool
+    """Whether the sender's state directory contains the run id that the receiver last accepted from
+    that member. If not, the directory is an outdated copy.
+    """
+    objection: Annotated[str, Meta(max_length=SENTENCE_LENGTH_MAX)] = ""
+    """Why the sender considers the receiver a clone, or "" if it accepts the receiver."""
+    passing: bool = False
+    """Whether the objection is temporary: another process is connecting under the same name."""
+
+
+class HandshakeComplete(Struct, frozen=True, array_like=True, tag="begin"):
+    """The last handshake message: all reachable voters have accepted the sender."""
+
+
+Greeting = Hello | HandshakeRefusal
+RunCheck = RunIdMessage | CloneCheckResult | HandshakeComplete
+_greetings = msgspec.msgpack.Decoder(Greeting)
+_run_checks = msgspec.msgpack.Decoder(RunCheck)
+
+
+def frame(data: bytes) -> bytes:
+    return _LENGTH.pack(len(data)) + data
+
+
+def greeting_frame(greeting: Greeting | RunCheck) -> bytes:
+    return frame(_encode(greeting))
+
+
+def greeting_from_bytes(data: bytes) -> Greeting:
+    """Decode a `Hello` or `HandshakeRefusal`. Raises `InvalidValue` for anything else."""
+    return decode(_greetings, data, "invalid Raft handshake")
+
+
+def decode_clone_check_message(data: bytes) -> RunCheck:
+    """Decode a handshake message of the clone check.
+
+    That is a `RunIdMessage`, `CloneCheckResult` or `HandshakeComplete`. Raises `InvalidValue` for
+    anything else.
+    """
+    return decode(_run_checks, data, "invalid Raft handshake message")
+
+
+class FrameReader:
+    """Splits a byte stream into length-prefixed frames.
+
+    An oversized frame is rejected from its header, before its content arrives. ``bytes_max`` may be
+    raised between frames.
+    """
+
+    def __init__(self, bytes_max: int = HELLO_BYTES_MAX) -> None:
+        self.bytes_max = bytes_max
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes | bytearray) -> None:
+        self._buffer += data
+
+    def frames(self) -> Iterator[bytes]:
+        """Yield all complete frames. Raises `InvalidValue` for an empty or oversized frame."""
+        while (one := self.next_frame()) is not None:
+            yield one
+
+    def next_frame(self) -> bytes | None:
+        buffer = self._buffer
+        if len(buffer) < _LENGTH.size:
+            return None
+        [length] = _LENGTH.unpack_from(buffer)
+        if not 0 < length <= self.bytes_max:
+            raise InvalidValue(f"invalid frame length {length} (limit: {self.bytes_max} bytes)")
+        end = _LENGTH.size + length
+        if len(buffer) < end:
+            return None
+        data = bytes(buffer[_LENGTH.size : end])
+        del buffer[:end]
+        return data
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectionFailure:
+    """The reason why a connection to or from a peer could not be established."""
+
+    sentence: str
+    spoken: bool = True
+    """Whether a process responded at all; False if the peer was unreachable."""
+    removed: bool = False
+    """Whether the leader reported that this member was removed from the cluster."""
+    copy: bool = False
+    """Whether the other process is a clone of the peer (see `CloneDetector`)."""
+    step: str = ""
+    """The next step for the operator, or "" if unknown."""
+    kind: RefusalKind | Literal["tls"] = "other"
+    """The category of the failure; "tls" means that one side lacks TLS or a valid certificate."""
+    reason: str = ""
+    """The network error or the reason for the refusal, without the peer's name and address."""
+
+    def __str__(self) -> str:
+        return f"{self.sentence.removesuffix('.')}; {self.step}." if self.step else self.sentence
+
+    @classmethod
+    def refusal(
+        cls,
+        text: str,
+        address: str = ADDRESS_PLACEHOLDER,
+        event: str = "",
+        *,
+        removed: bool = False,
+    ) -> Self:
+        """Build a connection failure from the text that `why_refused` returned.
+
+        ``address`` replaces the address placeholder in the text's advice to the operator.
+        ``event`` says which connection was rejected.
+        """
+        kind, why, step = legacy_text.parse_refusal(text)
+        step = OTHER_CLUSTER if kind == "other-cluster" else step
+        step = step.replace(ADDRESS_PLACEHOLDER, address)
+        sentence = f"{event} because {why}." if event else f"{why}."
+        return cls(sentence, removed=removed, step=step, kind=kind, reason=why)
+
+
+def summarize_failures(
+    failures: Mapping[str, ConnectionFailure], addresses: Mapping[str, str]
+) -> list[str]:
+    """Return one clause for each distinct reason why peers are not connected.
+
+    Both mappings are keyed by member id.
+    """
+    groups: dict[str, list[str]] = {}
+    for peer, failure in sorted(failures.items()):
+        groups.setdefault(failure.reason or failure.sentence, []).append(peer)
+    clauses = []
+    for peers in groups.values():
+        failure = failures[peers[0]]
+        if not failure.reason:
+            clauses.append(failure.sentence.removesuffix("."))
+        elif not failure.spoken:
+            where = join_names([f"{peer} at {addresses[peer]}" for peer in peers])
+            clauses.append(f"{where} cannot be reached ({failure.reason})")
+        elif failure.kind == "tls":
+            clauses.append(f"TLS to {join_names(peers)} failed ({failure.reason})")
+        else:
+            clauses.append(failure.reason)
+    return clauses
+
+
+class ProbeFailed(CommandRefused):
+    """The expected member was not found at an address."""
+
+    def __init__(self, failure: ConnectionFailure) -> None:
+        super().__init__(str(failure))
+        self.failure = failure
+
+
+@dataclass(frozen=True, slots=True)
+class LocalIdentity:
+    """The facts about this member that the handshake needs."""
+
+    id: str
+    incarnation: str
+    cluster_id: str
+    """The cluster id, or "" if this member has not joined a cluster yet."""
+    command_version: int
+    configuration: RaftConfiguration
+    leads: bool = False
+    """Whether this member is the leader.
+
+    Only the leader can tell that a peer was removed, because a follower's cluster configuration may
+    not include new members yet.
+    """
+    removed_members: Mapping[str, str] = field(default_factory=dict)
+    """For each removed member's id, a phrase that says who removed it and when."""
+
+    def hello(self, to: str, purpose: Literal["member", "probe"] = "member") -> Hello:
+        return Hello(self.id, to, self.cluster_id, self.incarnation, self.command_version, purpose)
+
+
+def why_refused(us: LocalIdentity, hello: Hello) -> str | None:
+    """Return why a peer's `Hello` is rejected, as a `legacy_text.refusal`, or None to accept it."""
+    found = _refusal(us, hello)
+    return None if found is None else legacy_text.refusal(*found)
+
+
+def _refusal(us: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
+    """Return why a peer's connection must be refused and what the operator should do, or None to
+    accept.
+
+    Both members show these texts. A peer must match both a member's id and the incarnation (the
+    unique id) of that member's state directory (`safety.md` 5.2).
+    """
+    if hello.to != us.id:
+        return (
+            f"{hello.id} expected member {hello.to}, but reached member {us.id}",
+            _wrong_member_step(us, hello),
+        )
+    if hello.purpose == "probe":
+        return None
+    if hello.id == us.id:
+        return f"two instances have the id {us.id}", "give one of them a different --instance-id"
+    if us.cluster_id and hello.cluster_id and us.cluster_id != hello.cluster_id:
+        theirs, ours = (f"{one.id} belongs to cluster {one.cluster_id}" for one in (hello, us))
+        return f"{theirs}, but {ours}", legacy_text.OTHER_CLUSTER_STEP
+    member = us.configuration.find(hello.id)
+    if member is not None and member.incarnation != hello.incarnation:
+        commands = replace_member_commands(hello.id, hello.id, member.address)
+        return (
+            f"{hello.id} lost its state directory, or another instance is using its id",
+            f"if its state is lost, run {commands}",
+        )
+    add = add_voter_command(hello.id)
+    if is_removed(us, hello):
+        return (
+            f"{hello.id} {describe_removal(us, hello.id)}",
+            f"stop {hello.id} and move its state directory away, or add it again with {add}",
+        )
+    if member is None and us.cluster_id and (us.leads or not hello.cluster_id):
+        return (
+            f"{hello.id} is not a member of this cluster",
+            f"stop {hello.id}, or add it with {add}",
+        )
+    return None
+
+
+def describe_removal(us: LocalIdentity, member_id: str) -> str:
+    """Return what is known about the removal of a member, as a phrase that follows its id."""
+    words = us.removed_members.get(member_id)
+    return f"was removed from this cluster {words}" if words else "is no longer a member"
+
+
+def _wrong_member_step(us: LocalIdentity, hello: Hello) -> str:
+    """Return the next step for a peer that expected a different member at this address."""
+    is_member = us.cluster_id and us.cluster_id == hello.cluster_id
+    if is_member or hello.purpose == "probe":
+        return f"check the id and address given for {hello.to}"
+    return f"if {us.id} replaces {hello.to}, run {replace_member_commands(hello.to, us.id)}"
+
+
+def is_removed(us: LocalIdentity, hello: Hello) -> bool:
+    """Return whether the peer was removed from the cluster that this member leads."""
+    ours = us.leads and bool(us.cluster_id) and hello.cluster_id == us.cluster_id
+    return ours and us.configuration.find(hello.id) is None
+
+
+READ_BYTES = 256 * 1024
+BROKEN_STREAM = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
+HANDSHAKE_ERRORS = (*BROKEN_STREAM, InvalidValue)
+"""The exceptions raised when the other end is gone or does not speak the Raft protocol."""
+
+
+async def read_some(stream: trio.abc.Stream) -> bytes | bytearray:
+    """Read at least one byte from the stream.
+
+    Raises `trio.BrokenResourceError` at end of stream, since the protocol has no orderly close.
+    """
+    data = await stream.receive_some(READ_BYTES)
+    if not data:
+        raise trio.BrokenResourceError("the peer closed the connection")
+    return data
+
+
+async def read_frame(stream: trio.abc.Stream, reader: FrameReader) -> bytes:
+    """Read one frame. Raises `InvalidValue` if it is invalid, or one of `BROKEN_STREAM`."""
+    while (data := reader.next_frame()) is None:
+        reader.feed(await read_some(stream))
+    return data
+
+
+# ------------------------------------------------------------------------- check for copies
+
+ADMISSION_S = 1.0
+"""How long a new process waits for unresponsive voters to confirm that it is not a clone."""
+PROOF_S = 3.0
+"""When a second process connects with the id of a connected member, the connected member has this
+many seconds to prove that it is still running.
+"""
+CLONE_CHECK_S = PROOF_S + ADMISSION_S + 1.0
+RENEWAL_S = 3600.0
+"""How often a member creates a new run id while its log is growing.
+
+Backups of its state directory that were made before then lack the new id, so peers recognize them
+as outdated. A newer backup cannot be told apart from the member itself if the original never runs
+again.
+"""
+COPIES_MAX = 64
+
+Said = TypeVar("Said", bound=RunCheck)
+
+
+class RunHistory(Protocol):
+    """This member's identity and stored run ids. Implemented by `node.RaftNode`."""
+
+    def identity(self) -> LocalIdentity: ...
+
+    def introduction(self, peer: str) -> RunIdMessage:
+        """Return the `RunIdMessage` that this process sends to ``peer``."""
+
+    def has_run(self, run: str) -> bool:
+        """Return whether this member's state directory has a record of the run id ``run``."""
+
+    def refused(self, peer: str, failure: ConnectionFailure) -> None: ...
+
+
+class PeerStreams(Protocol):
+    """This process's connections to other members. Implemented by `transport.Transport`."""
+
+    def is_connected(self, peer: str) -> bool: ...
+
+    def challenge(self, peer: str) -> bool:
+        """Ask the connected peer to create a new run id; return False if it cannot be asked."""
+
+    def hang_up_all(self) -> None: ...
+
+
+class CloneDetector:
+    """Keeps a clone of a member (a process on a copied directory) out of the cluster.
+
+    Each side of a new connection judges the other. A peer is a clone if its directory lacks the run
+    id last accepted from that member, or if the original is still connected and answers a challenge
+    with a new run id. If two processes connect under one name at the same time, the later one gets
+    a temporary objection and must collect all verdicts again.
+
+    A process participates only once all reachable voters have accepted it and none objects; an
+    objection closes all its connections (`safety.md` 5.2). So a clone can participate only if it
+    reaches no voter that is in contact with the original.
+    """
+
+    def __init__(self, directory: RunHistory, streams: PeerStreams) -> None:
+        self._directory = directory
+        self._streams = streams
+        self._waits_for_unresponsive = True
+        # Each peer's objection to this process; None if it accepted us or is unreachable.
+        self._peer_objections: dict[str, str | None] = {}
+        self._contests = 0
+        self._changed = trio.Event()
+        self._meetings: Counter[tuple[str, str]] = Counter()
+        self._cloned_run_ids: deque[str] = deque(maxlen=COPIES_MAX)
+
+    async def run(self) -> None:
+        """Limit the time for which this process waits for voters to confirm that it is not a clone.
+
+        The wait for unresponsive voters ends `ADMISSION_S` after startup, and again `ADMISSION_S`
+        after each report that another process uses this member's id.
+        """
+        while True:
+            contests = self._contests
+            await trio.sleep(ADMISSION_S)
+            if contests == self._contests:
+                self._waits_for_unresponsive = False
+                self.wake()
+            while contests == self._contests:
+                await self._changed.wait()
+
+    # ---------------------------------------------------------------- agreement of the others
+
+    @property
+    def objection(self) -> str | None:
+        """Why another member considers this process a clone, or None.
+
+        While there is an objection, this process does not participate in the cluster.
+        """
+        return next(filter(None, self._peer_objections.values()), None)
+
+    def mark_unreachable(self, peer: str) -> None:
+        """Stop waiting for an unreachable peer to confirm that this process is not a clone.
+
+        If the peer has already accepted or rejected this process, that result still counts.
+        """
+        self._peer_objections.setdefault(peer, None)
+        self.wake()
+
+    def forget_verdict(self, peer: str) -> None:
+        """Discard the result of the peer's check of whether this process is a clone."""
+        self._peer_objections.pop(peer, None)
+        self.wake()
+
+    def _record_answer(self, peer: str, objection: str | None) -> None:
+        if self._directory.identity().configuration.find(peer) is None:
+            return
+        self._peer_objections[peer] = objection
+        self.wake()
+        if objection is not None:
+            self._streams.hang_up_all()
+
+    def wake(self) -> None:
+        """Wake the waiting handshakes. Call this when a verdict arrives or a connection closes."""
+        self._changed.set()
+        self._changed = trio.Event()
+
+    def _on_name_conflict(self, peer: str) -> None:
+        """Repeat the clone check with all voters, because another process is using our member id.
+
+        ``peer`` reported the conflict. Neither process participates until one of them is accepted
+        by all voters at the same time.
+        """
+        self._contests += 1
+        if self._peer_objections.get(peer) is None:
+            self._peer_objections.pop(peer, None)
+        self._waits_for_unresponsive = True
+        self.wake()
+
+    async def _wait_admission(self) -> bool:
+        """Wait until this process may participate; return False if a peer objects."""
+        contests = self._contests
+        while self.objection is None and contests == self._contests:
+            if not self._waits_for_unresponsive or self._have_all_answered():
+                return True
+            await self._changed.wait()
+        return False
+
+    def _have_all_answered(self) -> bool:
+        us = self._directory.identity()
+        return all(
+            one in self._peer_objections or self._streams.is_connected(one)
+            for one in us.configuration.voters - {us.id}
+        )
+
+    # ------------------------------------------------------------------------------ meeting
+
+    def is_checking(self, peer: str) -> bool:
+        return any(one == peer for one, _ in self._meetings)
+
+    async def check_peer(
+        self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello
+    ) -> str | None:
+        """After the `Hello` messages, check that neither the peer nor this process is a clone of a
+        member.
+
+        Returns the peer's run id if both sides accept each other, "" if the peer's release has no
+        run ids, and None if either side rejects the other.
+        """
+        if not self._both_support_run_ids(hello):
+            self.mark_unreachable(hello.id)
+            return "" if await self._wait_admission() else None
+        with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(CLONE_CHECK_S):
+            return await self._exchange_verdicts(stream, reader, hello.id)
+        return None
+
+    def _both_support_run_ids(self, hello: Hello) -> bool:
+        ours = self._directory.identity().command_version
+        return min(ours, hello.command_version) >= RUNS_SINCE
+
+    async def _exchange_verdicts(
+        self, stream: trio.abc.Stream, reader: FrameReader, peer: str
+    ) -> str | None:
+        directory = self._directory
+        ours = directory.introduction(peer)
+        theirs = await _exchange(stream, reader, ours)
+        with self._claim_name(peer, theirs.run) as is_alone:
+            has_run = not theirs.accepted or directory.has_run(theirs.accepted)
+            verdict = CloneCheckResult(has_run)
+            if not is_alone or directory.introduction(peer).accepted != ours.accepted:
+                verdict = CloneCheckResult(
+                    has_run, "another process is starting with the same id", passing=True
+                )
+            elif await self._is_connected_elsewhere(peer, theirs.run):
+                verdict = CloneCheckResult(
+                    has_run, f"the original {peer} is still connected and responding"
+                )
+            said = await _exchange(stream, reader, verdict)
+            if not said.has_run or verdict.objection:
+                # The peer is a clone, so ignore its opinion on whether this process is a clone.
+                self.mark_unreachable(peer)
+                self._report_clone(peer, theirs, verdict, said)
+                return None
+            if not has_run:
+                us = directory.identity().id
+                said = CloneCheckResult(
+                    True,
+                    f"this directory was copied earlier, and {us} has since run from a "
+                    "different copy",
+                )
+            if said.passing:
+                self._on_name_conflict(peer)
+                return None
+            self._record_answer(
+                peer, f"{peer} reports: {said.objection}" if said.objection else None
+            )
+            if said.objection:
+                return None
+            return await self._complete_handshake(stream, reader, peer, theirs.run)
+
+    async def _complete_handshake(
+        self, stream: trio.abc.Stream, reader: FrameReader, peer: str, run: str
+    ) -> str | None:
+        has_begun = False
+        try:
+            if await self._wait_admission():
+                await _exchange(stream, reader, HandshakeComplete())
+                has_begun = True
+                return run
+            return None
+        finally:
+            if not has_begun:
+                # The handshake did not complete, so forget that the peer accepted this process. Its
+                # acceptance was valid only for this connection, and it may accept another process
+                # with our id next.
+                self.forget_verdict(peer)
+
+    def _report_clone(
+        self, peer: str, theirs: RunIdMessage, verdict: CloneCheckResult, said: CloneCheckResult
+    ) -> None:
+        why = verdict.objection
+        if not said.has_run:
+            why = f"its state directory is an outdated copy, made before {peer} last started"
+        elif verdict.passing:
+            return
+        sentence = f"rejected a clone of {peer} running at {theirs.address}: {why}"
+        self._directory.refused(peer, ConnectionFailure(sentence, copy=True))
+
+    @contextmanager
+    def _claim_name(self, peer: str, run: str) -> Iterator[bool]:
+        """Register a handshake in progress with ``peer``.
+
+        Yields False if another process is in a handshake under the same member id, and True
+        otherwise.
+        """
+        is_alone = not any(one == peer and other != run for one, other in self._meetings)
+        self._meetings[peer, run] += 1
+        try:
+            yield is_alone
+        finally:
+            self._meetings[peer, run] -= 1
+            self._meetings += Counter()
+
+    async def _is_connected_elsewhere(self, peer: str, run: str) -> bool:
+        """Return whether the process with run id ``run`` is a clone, because the real ``peer`` is
+        connected.
+
+        The process that is already connected as ``peer`` must prove that it is still running, by
+        sending a new run id within `PROOF_S`.
+        """
+        known = self._accepted_run(peer)
+        if run in self._cloned_run_ids or known in ("", run) or not self._streams.challenge(peer):
+            return run in self._cloned_run_ids
+        with trio.move_on_after(PROOF_S):
+            while self._accepted_run(peer) == known and self._streams.is_connected(peer):
+                await self._changed.wait()
+        if self._accepted_run(peer) == known:
+            return False
+        self._cloned_run_ids.append(run)
+        return True
+
+    def _accepted_run(self, peer: str) -> str:
+        """Return the last run id that this member accepted from ``peer``."""
+        return self._directory.introduction(peer).accepted
+
+    # ------------------------------------------------------------------------------- probes
+
+    async def is_clone(self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello) -> bool:
+        """Return whether the process at the other end of a probe connection is a clone of a member.
+
+        A clone runs on a copy of a member's state directory. Errors from ``stream`` propagate.
+        """
+        peer = hello.id
+        member = self._directory.identity().configuration.find(peer)
+        if member is None or member.incarnation != hello.incarnation:
+            return False
+        if not self._both_support_run_ids(hello):
+            return False
+        theirs = await _exchange(stream, reader, self._directory.introduction(peer))
+        said = await _exchange(stream, reader, CloneCheckResult(has_run=True))
+        return not said.has_run or await self._is_connected_elsewhere(peer, theirs.run)
+
+    async def answer_probe(
+        self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello
+    ) -> None:
+        if not self._both_support_run_ids(hello):
+            return
+        with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(ADMISSION_S):
+            theirs = await _exchange(stream, reader, self._directory.introduction(hello.id))
+            has_run = not theirs.accepted or self._directory.has_run(theirs.accepted)
+            await _exchange(stream, reader, CloneCheckResult(has_run))
+
+
+async def _exchange(stream: trio.abc.Stream, reader: FrameReader, ours: Said) -> Said:
+    """Send one handshake message, and return the peer's message of the same type."""
+    await stream.send_all(greeting_frame(ours))
+    theirs = decode_clone_check_message(await read_frame(stream, reader))
+    if not isinstance(theirs, type(ours)):
+        raise InvalidValue(f"expected {type(ours).__name__}, received {type(theirs).__name__}")
+    return theirs

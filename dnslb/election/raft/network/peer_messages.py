@@ -1,0 +1,214 @@
+"""The messages between members that are not part of Raft.
+
+None of these messages affects elections or the log, and any of them may be lost. They carry ages,
+never timestamps (`safety.md` 5.6).
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+
+from dnslb.election.raft.consensus.log import MEMBERS_MAX, decode
+from dnslb.errors import InvalidValue
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.views.status import Severity
+
+MONITORS_MAX = 100_000
+REPORT_MESSAGES_MAX = 1000
+ALERTS_MAX = 50
+REACHABLE_PEERS_SINCE = 3
+"""The first command version that supports `ReachablePeersMessage`. 0.1.0 (version 2) closes the
+connection when it receives an unknown message.
+"""
+ALERT_FACTS = "alert-facts"
+"""The feature name that a member announces if it understands `LeaderAlertsWithFacts`."""
+Name = Annotated[str, Meta(max_length=300)]
+Sentence = Annotated[str, Meta(max_length=4000)]
+MonitorId = Annotated[str, Meta(max_length=64)]
+Age = Annotated[float, Meta(ge=0)]
+
+
+class _PeerMessage(Struct, frozen=True, tag=True, array_like=True, forbid_unknown_fields=True):
+    """The base class of peer messages. Tags are part of the wire format, and must never change."""
+
+
+class SoftwareInfoMessage(_PeerMessage, frozen=True, tag="facts"):
+    """The sender's dnslb version, and the digest of its settings that affect decisions."""
+
+    version: Name
+    digest: Name
+
+
+class MonitorIdsMessage(_PeerMessage, frozen=True, tag="monitors"):
+    """The ids of the sender's health checks, in the order of the votes in later reports."""
+
+    ids: Annotated[tuple[MonitorId, ...], Meta(max_length=MONITORS_MAX)]
+
+
+class RelayedReport(_PeerMessage, frozen=True, tag="report"):
+    """An agent's health report, with one vote for each id in the latest `MonitorIdsMessage`."""
+
+    agent: Name
+    votes: Annotated[bytes, Meta(max_length=MONITORS_MAX)]
+    age_s: Age
+    """The report's age in seconds: its age when the relaying member received it, plus the time
+    since then.
+    """
+    told_age_s: float | None
+    """The report's age according to the agent's own timestamp, without correction for clock skew.
+
+    None if the agent sent no timestamp.
+    """
+    complete: bool
+    messages: Annotated[dict[int, Sentence], Meta(max_length=REPORT_MESSAGES_MAX)]
+
+
+class RaftCommandRequest(_PeerMessage, frozen=True, tag="ask-raft"):
+    """A raftadmin command that a member forwards to the leader."""
+
+    ticket: int
+    command: ClusterCommand
+
+
+class OperatorCommandRequest(_PeerMessage, frozen=True, tag="ask-command"):
+    """An operator command that a member forwards to the leader."""
+
+    ticket: int
+    command: Command
+    timeout_s: Annotated[float, Meta(ge=0, le=3600)]
+
+
+class ReadRequest(_PeerMessage, frozen=True, tag="ask-read"):
+    """A control API query that a member forwards to the leader or to another member."""
+
+    ticket: int
+    path: Name
+    parameters: Annotated[dict[Name, Name], Meta(max_length=16)]
+
+
+class Alert(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """An alert as sent to other members; ``age_s`` is how long it has been active."""
+
+    severity: Severity
+    kind: Name
+    subject: Name
+    age_s: Age
+    sentence: Sentence
+    next: Sentence
+
+
+class LeaderAlerts(_PeerMessage, frozen=True, tag="needs"):
+    """The leader's current alerts, sent so that the followers can show them too."""
+
+    rows: Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]
+
+
+class SharedFacts(Struct, frozen=True, omit_defaults=True):
+    """The wire form of an alert's `AlertFacts`. Later releases may add fields."""
+
+    held: Annotated[tuple[Sentence, ...], Meta(max_length=1000)] = ()
+    name: Sentence = ""
+    names: Annotated[tuple[Sentence, ...], Meta(max_length=1000)] = ()
+    server: Sentence = ""
+    command: Sentence = ""
+
+
+class LeaderAlertsWithFacts(_PeerMessage, frozen=True, tag="alerts"):
+    """All of the leader's alerts, each with its facts if they are known.
+
+    Replaces `LeaderAlerts` for peers that have announced the feature `ALERT_FACTS`. Releases up to
+    0.3.0 report an unknown message as a connection failure.
+    """
+
+    rows: Annotated[tuple[tuple[Alert, SharedFacts | None], ...], Meta(max_length=ALERTS_MAX)]
+
+
+class MemberProgress(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The leader's report on one member's replication progress."""
+
+    id: Name
+    age_s: Age | None
+    """Seconds since the member last responded to the leader, or None if it never has."""
+    match: Annotated[int, Meta(ge=0)]
+    """The highest log index known to be replicated on the member."""
+    reached: bool | None
+
+
+class ClusterProgressMessage(_PeerMessage, frozen=True, tag="standings"):
+    """The leader's report on all other members; ``last`` is the leader's last log index."""
+
+    last: Annotated[int, Meta(ge=0)]
+    rows: Annotated[tuple[MemberProgress, ...], Meta(max_length=MEMBERS_MAX)]
+
+
+class ReachablePeersMessage(_PeerMessage, frozen=True, tag="reached"):
+    """The members that the sender is in contact with. Requires `REACHABLE_PEERS_SINCE`."""
+
+    ids: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
+
+
+class MemberRemovedMessage(_PeerMessage, frozen=True, tag="departed"):
+    """A notice that member ``id`` was removed: by whom, at which log index, and how long ago."""
+
+    id: Name
+    by: Name
+    index: int
+    age_s: Age
+
+
+class LeaderReply(_PeerMessage, frozen=True, tag="answered"):
+    """The response to a forwarded request.
+
+    Exactly one of ``raft``, ``command``, ``read`` and ``refusal`` is set, except that a refusal
+    comes with an empty ``command`` if the command may have been applied.
+    """
+
+    ticket: int
+    raft: ClusterReply | None = None
+    command: CommandReply | None = None
+    read: bytes | None = None
+    refusal: Sentence | None = None
+    leaderless: bool = False
+    """Whether the request was rejected because its receiver is not the leader."""
+
+
+LeaderRequest = RaftCommandRequest | OperatorCommandRequest | ReadRequest
+PeerMessage = (
+    SoftwareInfoMessage
+    | MonitorIdsMessage
+    | RelayedReport
+    | LeaderAlerts
+    | LeaderAlertsWithFacts
+    | ClusterProgressMessage
+    | ReachablePeersMessage
+    | MemberRemovedMessage
+    | LeaderRequest
+    | LeaderReply
+)
+
+to_bytes = msgspec.msgpack.Encoder().encode
+_messages = msgspec.msgpack.Decoder(PeerMessage)
+
+
+def from_bytes(data: bytes) -> PeerMessage:
+    """Decode and validate a peer message. Raises `InvalidValue` if it is malformed."""
+    message: PeerMessage = decode(_messages, data, "invalid peer message")
+    ages: tuple[float, ...] = ()
+    if isinstance(message, RelayedReport):
+        ages = (message.age_s, message.told_age_s or 0.0)
+    elif isinstance(message, LeaderAlerts):
+        ages = tuple(row.age_s for row in message.rows)
+    elif isinstance(message, LeaderAlertsWithFacts):
+        ages = tuple(row.age_s for row, _ in message.rows)
+    elif isinstance(message, MemberRemovedMessage):
+        ages = (message.age_s,)
+    elif isinstance(message, ClusterProgressMessage):
+        ages = tuple(row.age_s or 0.0 for row in message.rows)
+    if not all(map(math.isfinite, ages)):
+        raise InvalidValue("invalid peer message: an age is not a finite number of seconds")
+    return message

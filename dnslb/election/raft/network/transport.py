@@ -1,0 +1,535 @@
+"""The connections between Raft members: one per peer, with handshakes and bounded send queues.
+
+The streams that are passed in already have TLS, if it is configured. `VerifyPeer` checks that a
+peer's certificate matches the id in its handshake.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import socket
+import ssl
+from collections import deque
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Protocol
+
+import trio
+
+from dnslb.api import legacy_text
+from dnslb.election.raft.alert_text import (
+    check_certificates_step,
+    enable_local_tls_step,
+    enable_peer_tls_step,
+    issue_certificate_step,
+)
+from dnslb.election.raft.consensus.messages import (
+    MESSAGE_BYTES_MAX,
+    Message,
+    RunIdChallengeMessage,
+    from_bytes,
+    to_bytes,
+)
+from dnslb.election.raft.network.handshake import (
+    BROKEN_STREAM,
+    CLONE_CHECK_S,
+    HANDSHAKE_ERRORS,
+    HELLO_BYTES_MAX,
+    MAGIC,
+    SENTENCE_LENGTH_MAX,
+    CloneDetector,
+    ConnectionFailure,
+    FrameReader,
+    Greeting,
+    HandshakeRefusal,
+    Hello,
+    LocalIdentity,
+    ProbeFailed,
+    RunIdMessage,
+    describe_removal,
+    frame,
+    greeting_frame,
+    greeting_from_bytes,
+    is_removed,
+    read_frame,
+    read_some,
+    why_refused,
+)
+from dnslb.errors import InvalidValue
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import mono_s
+from dnslb.net.dial_errors import describe_connect_error
+from dnslb.net.listeners import ConnectionSlots, read_peer, split_address
+from dnslb.net.tls import describe_handshake_error, is_hang_up
+
+GREETING_S = 2.0
+CLOSE_S = 0.2
+LISTEN_FIRST_S = 0.3
+"""How long the member with the lower id waits, so that the other one connects first."""
+GREETINGS_MAX = 64
+GREETINGS_EACH_MAX = 8
+UNKNOWN_PEERS_MAX = 16
+"""The limit on connections from peers outside our configuration.
+
+Until this member joins a cluster, that includes every peer.
+"""
+QUEUE_FRAMES_MAX = 4096
+QUEUE_BYTES_MAX = 16 * 1024 * 1024
+SILENCE_MS = 3000
+REDIAL = Backoff(first_s=0.05, max_s=1.0)
+FAREWELL_S = 0.5
+"""How long a removed member stays connected, so that it can be notified of its removal."""
+
+Dial = Callable[[str], Awaitable[trio.abc.Stream]]
+VerifyPeer = Callable[[trio.abc.Stream, str], str | None]
+
+
+class TransportHandler(Protocol):
+    """The receiver of a `Transport`'s connection events and messages.
+
+    Its methods must not block. An exception in one stops the transport.
+    """
+
+    def identity(self) -> LocalIdentity: ...
+
+    def introduction(self, peer: str) -> RunIdMessage: ...
+
+    def has_run(self, run: str) -> bool: ...
+
+    def connected(self, peer: str, hello: Hello, run: str) -> None:
+        """Called after a handshake; ``run`` is the peer's run id, or "" if its release has none."""
+
+    def disconnected(self, peer: str) -> None: ...
+
+    def receive(self, peer: str, message: Message) -> None: ...
+
+    def refused(self, peer: str, failure: ConnectionFailure) -> None:
+        """Called when a connection to or from ``peer``, or a process claiming that id, fails."""
+
+
+async def dial_tcp(address: str) -> trio.SocketStream:
+    """Open a TCP connection to ``host:port``. Raises OSError on failure."""
+    host, port = split_address(address)
+    stream = await trio.open_tcp_stream(host, port)
+    set_tcp_options(stream)
+    return stream
+
+
+def set_tcp_options(stream: trio.abc.Stream) -> None:
+    """Disable Nagle's algorithm, and enable TCP keepalive to detect a vanished peer (tcp(7))."""
+    if isinstance(stream, trio.SSLStream):
+        stream = stream.transport_stream
+    if isinstance(stream, trio.SocketStream):
+        with suppress(OSError):
+            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS)
+            stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
+            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
+
+
+def accept_any_peer(_: trio.abc.Stream, __: str) -> str | None:
+    """A `VerifyPeer` that checks nothing, for use without TLS (on loopback, or by opt-in)."""
+    return None
+
+
+class _PeerStream:
+    """The active connection to one peer, with its send queue and the peer's run id."""
+
+    def __init__(self, run: str) -> None:
+        self.run = run
+        self.scope = trio.CancelScope()
+        self.over = trio.Event()
+        self.queue: deque[bytes] = deque()
+        self.queued_bytes = 0
+        self.filled = trio.Event()
+
+    def put(self, data: bytes) -> None:
+        if len(self.queue) >= QUEUE_FRAMES_MAX or self.queued_bytes + len(data) > QUEUE_BYTES_MAX:
+            self.end()
+            return
+        self.queue.append(data)
+        self.queued_bytes += len(data)
+        self.filled.set()
+
+    def end(self) -> None:
+        self.over.set()
+        self.scope.cancel()
+
+    async def write_to(self, stream: trio.abc.Stream) -> None:
+        while True:
+            await self.filled.wait()
+            data = b"".join(self.queue)
+            self.queue.clear()
+            self.queued_bytes = 0
+            self.filled = trio.Event()
+            await stream.send_all(data)
+
+
+class Transport:
+    """Maintains one connection to each peer, and passes their messages to a handler.
+
+    A new connection replaces the older one, from which nothing more is read. A full send queue
+    closes its connection; Raft resends what was lost. The number of unfinished handshakes is
+    limited in total and per client, identified by certificate if it has one.
+    """
+
+    def __init__(
+        self,
+        handler: TransportHandler,
+        *,
+        dial: Dial = dial_tcp,
+        prove: VerifyPeer = accept_any_peer,
+        rng: random.Random,
+    ) -> None:
+        self._handler = handler
+        self._dial = dial
+        self._verify_peer = prove
+        self._rng = rng
+        self._nursery: trio.Nursery | None = None
+        self._streams: dict[str, _PeerStream] = {}
+        self._dialling: dict[str, tuple[str, trio.CancelScope]] = {}
+        self._handshake_slots = ConnectionSlots(GREETINGS_MAX, GREETINGS_EACH_MAX)
+        self.runs = CloneDetector(handler, self)
+
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Keep the connections open until cancelled."""
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            nursery.start_soon(self.runs.run)
+            task_status.started()
+            await trio.sleep_forever()
+
+    def set_peers(self, addresses: dict[str, str]) -> None:
+        """Set the peers to stay connected to, as addresses by id. `run` must have started."""
+        assert self._nursery is not None
+        for peer, (address, scope) in list(self._dialling.items()):
+            if addresses.get(peer) != address:
+                del self._dialling[peer]
+                if peer in addresses or peer not in self._streams:
+                    scope.cancel()
+                else:
+                    scope.deadline = mono_s() + FAREWELL_S
+                if peer not in addresses:
+                    self.runs.forget_verdict(peer)
+        for peer, address in addresses.items():
+            if peer not in self._dialling:
+                scope = trio.CancelScope()
+                self._dialling[peer] = (address, scope)
+                self._nursery.start_soon(self._keep_dialling, peer, address, scope)
+
+    def send(self, peer: str, message: Message) -> None:
+        """Queue a message, or drop it if the peer is not connected or its queue is full."""
+        live = self._streams.get(peer)
+        if live is not None:
+            live.put(frame(to_bytes(message)))
+
+    @property
+    def peers(self) -> frozenset[str]:
+        """The ids of all connected peers."""
+        return frozenset(self._streams)
+
+    def disconnect(self, peer: str) -> None:
+        """Close the connection to ``peer``, if there is one."""
+        live = self._streams.get(peer)
+        if live is not None:
+            live.end()
+
+    def hang_up_all(self) -> None:
+        for live in self._streams.values():
+            live.end()
+
+    def is_connected(self, peer: str) -> bool:
+        live = self._streams.get(peer)
+        return live is not None and not live.over.is_set()
+
+    def challenge(self, peer: str) -> bool:
+        """Ask the connected peer to create a new run id; return False if it cannot be asked."""
+        live = self._streams.get(peer)
+        if live is None or not live.run:
+            return False
+        self.send(peer, RunIdChallengeMessage())
+        return True
+
+    # ------------------------------------------------------------------------------- dialling
+
+    async def _keep_dialling(self, peer: str, address: str, scope: trio.CancelScope) -> None:
+        attempt = 0
+        with scope:
+            if self._handler.identity().id < peer:
+                await trio.sleep(LISTEN_FIRST_S)
+            # Removing the peer sets a deadline, ending this loop.
+            while scope.deadline == math.inf:
+                live = self._streams.get(peer)
+                if live is not None:
+                    await live.over.wait()
+                    attempt = 0
+                elif self.runs.is_checking(peer) or await self._dial_once(peer, address):
+                    attempt = 0
+                attempt += 1
+                await trio.sleep(REDIAL.delay_s(attempt, self._rng.random()))
+
+    async def _dial_once(self, peer: str, address: str) -> bool:
+        """Connect to a peer and serve the connection; return False if the setup failed."""
+        greeted = await self._connect_and_greet(peer, address, "member")
+        if isinstance(greeted, ConnectionFailure):
+            self.runs.mark_unreachable(peer)
+            self._handler.refused(peer, greeted)
+            return False
+        stream, reader, hello = greeted
+        refusal = why_refused(self._handler.identity(), hello)
+        run = None
+        try:
+            if refusal is None:
+                run = await self.runs.check_peer(stream, reader, hello)
+            else:
+                self.runs.mark_unreachable(peer)
+                event = f"closed the connection to {peer}"
+                self._handler.refused(peer, ConnectionFailure.refusal(refusal, address, event))
+        finally:
+            if run is None:
+                await _close(stream)
+        if run is None:
+            return False
+        await self._serve_stream(stream, reader, hello, run)
+        return True
+
+    async def _connect_and_greet(
+        self, peer: str, address: str, purpose: str
+    ) -> tuple[trio.abc.Stream, FrameReader, Hello] | ConnectionFailure:
+        """Connect to ``address`` and exchange `Hello` messages with ``peer``, or return why not."""
+        stream: trio.abc.Stream | None = None
+        reader = FrameReader(HELLO_BYTES_MAX)
+        where = f"{peer} at {address}"
+        failure = ConnectionFailure(f"{where} is not responding.", spoken=False)
+        kept = False
+        try:
+            with trio.move_on_after(GREETING_S):
+                stream = await self._dial(address)
+                us = self._handler.identity()
+                hello = us.hello(peer, "probe" if purpose == "probe" else "member")
+                await stream.send_all(MAGIC + greeting_frame(hello))
+                greeting = await _read_greeting(stream, reader)
+                if isinstance(greeting, HandshakeRefusal):
+                    event = f"the connection to {where} failed"
+                    return ConnectionFailure.refusal(
+                        greeting.sentence, address, event, removed=greeting.removed
+                    )
+                if greeting.id != peer:
+                    mismatch = f"the member at {address} is {greeting.id}, not {peer}."
+                    return ConnectionFailure(mismatch)
+                unverified = self._verify_peer(stream, peer)
+                if unverified is not None:
+                    return ConnectionFailure(
+                        f"the identity of {where} cannot be verified because {unverified}",
+                        step=issue_certificate_step(peer),
+                    )
+                kept = True
+                return stream, reader, greeting
+        except BROKEN_STREAM as e:
+            step, why = "", _describe_connection_error(e)
+            if stream and not isinstance(stream, trio.SSLStream):
+                step = enable_local_tls_step(peer)
+            elif stream is None and isinstance(e, trio.BrokenResourceError):
+                step = enable_peer_tls_step(peer, address)
+                why = "it closed the connection during the TLS handshake"
+            failure = ConnectionFailure(
+                f"{where} cannot be reached ({why}).",
+                spoken=False,
+                step=step,
+                kind="tls" if step else "other",
+                reason=why,
+            )
+            error = e if isinstance(e, ssl.SSLError) else e.__cause__
+            if isinstance(error, ssl.SSLError) and (stream or not is_hang_up(error)):
+                why = _describe_connection_error(e)
+                is_plain = error.reason == "WRONG_VERSION_NUMBER"
+                step = (
+                    enable_peer_tls_step(peer, address)
+                    if is_plain
+                    else check_certificates_step(peer)
+                )
+                failure = ConnectionFailure(
+                    f"the TLS connection to {where} failed ({why}).",
+                    step=step,
+                    kind="tls",
+                    reason=why,
+                )
+        except ValueError as e:
+            failure = ConnectionFailure(
+                f"{where} does not speak dnslb's Raft protocol ({e})",
+                step=f"check what is listening at {address}",
+            )
+        finally:
+            if stream is not None and not kept:
+                await _close(stream)
+        return failure
+
+    async def probe(self, peer: str, address: str) -> Hello:
+        """Connect briefly to verify that ``peer`` is at ``address``, and return its `Hello`.
+
+        Raises `ProbeFailed` if there is no response, or it comes from another member or a clone.
+        """
+        greeted = await self._connect_and_greet(peer, address, "probe")
+        if isinstance(greeted, ConnectionFailure):
+            raise ProbeFailed(greeted)
+        stream, reader, hello = greeted
+        silence = ConnectionFailure(f"{peer} at {address} did not complete the handshake.")
+        try:
+            with trio.fail_after(CLONE_CHECK_S):
+                if await self.runs.is_clone(stream, reader, hello):
+                    clone = f"the process at {address} is a clone of {peer}, not the real member"
+                    raise ProbeFailed(ConnectionFailure(clone, step="stop that process"))
+        except (OSError, trio.TooSlowError, trio.BrokenResourceError, InvalidValue) as e:
+            raise ProbeFailed(silence) from e
+        finally:
+            await _close(stream)
+        return hello
+
+    # ------------------------------------------------------------------------------ accepting
+
+    async def accept(self, stream: trio.abc.Stream, begun: bytes = b"") -> None:
+        """Serve an incoming connection until it ends.
+
+        ``begun`` holds the first bytes, which the listener has already read to detect the protocol.
+        """
+        set_tcp_options(stream)
+        reader = FrameReader(HELLO_BYTES_MAX)
+        hello: Hello | None = None
+        run: str | None = None
+        try:
+            with self._handshake_slots.occupy(read_peer(stream).owner):
+                with trio.move_on_after(GREETING_S):
+                    hello = await self._answer_greeting(stream, reader, begun)
+                if hello is not None and hello.purpose == "probe":
+                    await self.runs.answer_probe(stream, reader, hello)
+                elif hello is not None:
+                    run = await self.runs.check_peer(stream, reader, hello)
+        except HANDSHAKE_ERRORS:
+            # A failed incoming handshake is not logged, because anyone who can connect could flood
+            # the log.
+            run = None
+        finally:
+            if run is None:
+                await _close(stream)
+        if hello is not None and run is not None:
+            await self._serve_stream(stream, reader, hello, run)
+
+    async def _answer_greeting(
+        self, stream: trio.abc.Stream, reader: FrameReader, begun: bytes
+    ) -> Hello | None:
+        """Read and answer the peer's `Hello`; return it, or None if the peer was rejected."""
+        head = bytearray(begun)
+        while len(head) < len(MAGIC):
+            head += await read_some(stream)
+        if not head.startswith(MAGIC):
+            raise InvalidValue("invalid Raft handshake")
+        reader.feed(head[len(MAGIC) :])
+        hello = await _read_greeting(stream, reader)
+        if isinstance(hello, HandshakeRefusal):
+            raise InvalidValue(
+                "invalid Raft handshake: the connecting peer's first message was a refusal"
+            )
+        us = self._handler.identity()
+        unverified = self._verify_peer(stream, hello.id)
+        refusal = why_refused(us, hello)
+        if unverified is not None:
+            refusal = legacy_text.refusal(unverified, issue_certificate_step(hello.id))
+        if refusal is not None:
+            event = f"rejected a connection from {hello.id}"
+            failure = ConnectionFailure.refusal(refusal, event=event)
+            removed = unverified is None and is_removed(us, hello)
+            if removed and hello.to == us.id:
+                sentence = f"{event}, which {describe_removal(us, hello.id)}."
+                failure = replace(failure, sentence=sentence)
+            self._handler.refused(hello.id, failure)
+            said = HandshakeRefusal(refusal[:SENTENCE_LENGTH_MAX], removed)
+            await stream.send_all(greeting_frame(said))
+            return None
+        await stream.send_all(greeting_frame(us.hello(hello.id)))
+        return hello
+
+    # ----------------------------------------------------------------------------- streaming
+
+    async def _serve_stream(
+        self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello, run: str
+    ) -> None:
+        ours = self._handler.identity().cluster_id
+        if ours and hello.cluster_id not in ("", ours):
+            # This member joined a different cluster during the handshake.
+            await _close(stream)
+            return
+        peer, live = hello.id, _PeerStream(run)
+        older = self._streams.pop(peer, None)
+        if older is not None:
+            older.end()
+            self._handler.disconnected(peer)
+        self._streams[peer] = live
+        self._limit_unknown_peers()
+        reader.bytes_max = MESSAGE_BYTES_MAX
+        try:
+            self._handler.connected(peer, hello, run)
+            with live.scope:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._write, live, stream)
+                    await self._read_messages(live, stream, reader, peer)
+                    nursery.cancel_scope.cancel()
+        finally:
+            live.over.set()
+            self.runs.wake()
+            if self._streams.get(peer) is live:
+                del self._streams[peer]
+                self._handler.disconnected(peer)
+            await _close(stream)
+
+    def _limit_unknown_peers(self) -> None:
+        """Close the oldest connections from non-members, since each can buffer a whole message."""
+        known = self._handler.identity().configuration
+        unknown = [peer for peer in self._streams if known.find(peer) is None]
+        for peer in unknown[:-UNKNOWN_PEERS_MAX]:
+            self._streams[peer].end()
+
+    async def _write(self, live: _PeerStream, stream: trio.abc.Stream) -> None:
+        with suppress(*BROKEN_STREAM):
+            await live.write_to(stream)
+        live.end()
+
+    async def _read_messages(
+        self, live: _PeerStream, stream: trio.abc.Stream, reader: FrameReader, peer: str
+    ) -> None:
+        """Deliver messages to the handler until the connection ends or is replaced."""
+        try:
+            while not live.over.is_set():
+                for data in reader.frames():
+                    message = from_bytes(data)
+                    if live.over.is_set():
+                        return
+                    self._handler.receive(peer, message)
+                reader.feed(await read_some(stream))
+        except BROKEN_STREAM:
+            return
+        except InvalidValue as e:
+            self._handler.refused(
+                peer, ConnectionFailure(f"{peer} violated the Raft protocol: {e}")
+            )
+
+
+async def _read_greeting(stream: trio.abc.Stream, reader: FrameReader) -> Greeting:
+    return greeting_from_bytes(await read_frame(stream, reader))
+
+
+def _describe_connection_error(error: BaseException) -> str:
+    """Describe a connection error for the operator, using its cause if it wraps a TLS error."""
+    if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
+        why = describe_connect_error(error)
+        return why[:1].lower() + why[1:]
+    if isinstance(error.__cause__, ssl.SSLError):
+        return describe_handshake_error(error)
+    return "the peer closed the connection"
+
+
+async def _close(stream: trio.abc.Stream) -> None:
+    with trio.move_on_after(CLOSE_S, shield=True):
+        await trio.aclose_forcefully(stream)

@@ -1,0 +1,156 @@
+"""Takes an operator's command to the leader, across changes of leadership.
+
+A command that failed only because of a leader change is sent again until its timeout. If the failed
+attempt may have been applied, the command goes only to a leader that recognizes it as a retry
+(`safety.md` 5.9).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+import trio
+
+from dnslb.election.interfaces import Perform
+from dnslb.election.raft.elector import RaftElector
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peers.forwarding import LEADER_S_MAX, LeaderForwarding
+from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
+from dnslb.errors import CommandInDoubt, CommandRefused, InvalidValue, NoLeader, NotLeader
+from dnslb.model.command_stamp import Stamp, earliest
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.net.clock import Clock, mono_s
+
+STAMP = "command-stamp"
+"""The path of the query for a stamp. Older releases reject it as an unknown load balancer."""
+RETRY_S = 0.05
+_PROMPT_S = 0.1
+"""A query for a stamp that takes longer is repeated, because its delay makes the stamp late."""
+_STAMPS_MAX = 3
+
+
+class CommandRouter:
+    """Stamps and runs operator commands on the leader, which may be this member.
+
+    ``perform`` runs a command in this process.
+    """
+
+    def __init__(
+        self,
+        node: RaftNode,
+        machine: ReplicatedStateMachine,
+        elector: RaftElector,
+        forwarding: LeaderForwarding,
+        clock: Clock,
+        perform: Perform,
+    ) -> None:
+        self._node = node
+        self._machine = machine
+        self._elector = elector
+        self._forwarding = forwarding
+        self._clock = clock
+        self._perform = perform
+
+    async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
+        """Implements `dnslb.ports.Operations.stamp`."""
+        issued_mono, stamps = mono_s() - age_s, list[Stamp | None]()
+        with trio.move_on_after(timeout_s):
+            while len(stamps) < _STAMPS_MAX and self._is_in_cluster:
+                with suppress(NoLeader, NotLeader):
+                    leader, asked_mono = await self._forwarding.find_leader(), mono_s()
+                    stamps.append(await self._stamp_at(leader, asked_mono - issued_mono))
+                    if mono_s() - asked_mono < _PROMPT_S:
+                        break
+                await trio.sleep(RETRY_S)
+        return earliest(stamps[0], stamps[-1]) if stamps else None
+
+    async def _stamp_at(self, leader: str, age_s: float) -> Stamp | None:
+        """Return the leader's stamp, or None if it makes none. Raises `NoLeader` or `NotLeader`."""
+        if leader == self._node.member.id:
+            return self._stamp_here(age_s)
+        try:
+            text = await self._forwarding.forward_query(leader, STAMP, {"age_s": repr(age_s)})
+            return Stamp.from_text(text.decode())
+        except (NoLeader, NotLeader):
+            raise
+        except (CommandRefused, InvalidValue):
+            return None
+
+    def answer_stamp_query(self, parameters: Mapping[str, str]) -> bytes:
+        """Stamp a command that another member has received. Raises `NoLeader`."""
+        return self._stamp_here(float(parameters["age_s"])).to_text().encode()
+
+    def _stamp_here(self, age_s: float) -> Stamp:
+        if (lease := self._elector.steady_lease) is None:
+            raise self._no_lease()
+        revision = self._machine.state.operator.revision
+        return Stamp.make(revision, lease.token, self._clock.now().boot - age_s)
+
+    async def perform(self, command: Command, timeout_s: float) -> CommandReply:
+        """Run a command on the leader, retrying for ``timeout_s``. Raises `CommandRefused`."""
+        began_mono, doubt = mono_s(), None
+        failure: CommandRefused
+        while True:
+            left_s = max(timeout_s - int(mono_s() - began_mono), min(timeout_s, 1.0))
+            try:
+                return await self._attempt(command, left_s, doubt)
+            except CommandInDoubt as error:
+                if error is doubt or not command.id:
+                    raise
+                failure = doubt = error
+            except (NoLeader, NotLeader) as error:
+                # An older leader also reports an interrupted wait this way.
+                if command.wait and command.stamp is None:
+                    raise
+                failure = doubt or error
+            except CommandRefused as error:
+                if doubt is None:
+                    raise
+                raise CommandInDoubt(f"{doubt}. The retry was refused: {error}") from error
+            if mono_s() - began_mono >= timeout_s or not self._is_in_cluster:
+                raise failure
+            await trio.sleep(RETRY_S)
+
+    async def _attempt(
+        self, command: Command, timeout_s: float, doubt: CommandInDoubt | None
+    ) -> CommandReply:
+        """Send the command once. ``doubt`` is set if an earlier attempt may have been applied."""
+        leader = await self._forwarding.find_leader(min(timeout_s + RETRY_S, LEADER_S_MAX))
+        if doubt is not None and (command.stamp is None or not await self._stamp_at(leader, 0.0)):
+            raise doubt
+        if leader == self._node.member.id:
+            return await self.perform_here(command, timeout_s)
+        reply = await self._forwarding.forward_operator_command(leader, command, timeout_s)
+        if command.wait and reply.ok and not reply.waited:
+            why = (
+                f"the leader {leader} accepted the command, but runs an older dnslb version "
+                "and did not wait for DNS to be updated"
+            )
+            return CommandReply(False, (*reply.sentences, why))
+        return reply
+
+    async def perform_here(self, command: Command, timeout_s: float) -> CommandReply:
+        """Run a command on this leader. Raises `NoLeader` if a leader change may be in the way."""
+        elector = self._elector
+        await elector.wait_lease()
+        if elector.steady_lease is None:
+            raise self._no_lease()
+        interruptions = elector.interruptions
+        try:
+            return await self._perform(command, timeout_s)
+        except CommandRefused as error:
+            if isinstance(error, CommandInDoubt) or elector.interruptions == interruptions:
+                raise
+            raise self._no_lease() from error
+
+    def _no_lease(self) -> NoLeader:
+        return NoLeader(
+            f"{self._node.member.id} has no lease or is transferring the leadership, so nothing "
+            "was changed; dnslbctl status shows why"
+        )
+
+    @property
+    def _is_in_cluster(self) -> bool:
+        member = self._node.member
+        return member.role != "waiting" and member.id not in self._node.removed_members

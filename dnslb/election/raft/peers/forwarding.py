@@ -1,0 +1,329 @@
+"""Forwards commands and queries from followers to the leader, and serves them on the leader.
+
+Each call sends a command only once. If there is no response, it raises `CommandInDoubt`.
+The member that received the command has already authorized it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Protocol, TypeVar
+
+import trio
+
+from dnslb.api.version import HERE
+from dnslb.election.interfaces import EventRecorder
+from dnslb.election.raft.consensus.messages import PEER_PAYLOAD_BYTES_MAX, PeerPayload
+from dnslb.election.raft.network import peer_messages
+from dnslb.election.raft.network.peer_messages import (
+    LeaderReply,
+    LeaderRequest,
+    OperatorCommandRequest,
+    PeerMessage,
+    RaftCommandRequest,
+    ReadRequest,
+)
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peers.peer_queries import LOCAL_QUERY_PATHS
+from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, NotLeader, WaitInterrupted
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply, MemberAnswers
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.net.clock import mono_s
+
+UNDER_WAY_MAX = 100
+RAFT_S_MAX = 60.0
+READ_S_MAX = 5.0
+READ_BYTES_MAX = PEER_PAYLOAD_BYTES_MAX - 1024
+LEADER_S_MAX = 3.0
+"""How long a command waits for a leader to be elected; enough for several elections."""
+SPARE_S = 5.0
+LATE_S = 2.0
+"""How long a forwarded command still waits for a response after its recipient stops being the
+leader.
+
+A response may still come, because the command itself may have caused the leadership transfer.
+"""
+_REFUSALS = {
+    (False, False): CommandRefused,
+    (True, False): NoLeader,
+    (False, True): CommandInDoubt,
+    (True, True): WaitInterrupted,
+}
+"""The error for a refusal, by whether it lacked a leader and whether it may have been applied."""
+
+
+class LeaderCommands(Protocol):
+    """The requests that a member serves for its peers. Implemented by `member.RaftElection`."""
+
+    async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply: ...
+
+    async def perform_here(self, command: Command, timeout_s: float) -> CommandReply: ...
+
+    async def read_here(self, path: str, parameters: Mapping[str, str]) -> bytes: ...
+
+
+@dataclass(eq=False)
+class _PendingRequest:
+    """A forwarded request that is waiting for its response."""
+
+    leader: str
+    reads: bool
+    """Whether the request is read-only, so that a lost response is harmless."""
+    own: bool = False
+    """Whether the request asks for the peer's own data. If so, the peer need not be the leader."""
+    event: trio.Event = field(default_factory=trio.Event)
+    answer: LeaderReply | None = None
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+
+
+class LeaderForwarding:
+    """Sends requests to the leader or other members, and serves the requests that they send.
+
+    ``leader`` executes the incoming requests.
+    """
+
+    def __init__(self, node: RaftNode, leader: LeaderCommands, note: EventRecorder) -> None:
+        self._node = node
+        self._leader = leader
+        self._note = note
+        self._oversized_types: set[type[PeerMessage]] = set()
+        self._tickets = count(1)
+        self._waiting: dict[int, _PendingRequest] = {}
+        self._in_flight_count = 0
+        self._nursery: trio.Nursery | None = None
+
+    async def run(self) -> None:
+        """Serve requests from other members until cancelled."""
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            await trio.sleep_forever()
+
+    # ------------------------------------------------------------------------------- who leads
+
+    async def find_leader(self, timeout_s: float = LEADER_S_MAX) -> str:
+        """Wait for a leader and return its id, possibly this member's own. Raises `NoLeader`."""
+        member = self._node.member
+        with trio.move_on_after(timeout_s):
+            while True:
+                await trio.lowlevel.checkpoint()
+                if member.role == "waiting":
+                    raise NoLeader(f"{member.id} is not part of a cluster yet")
+                if member.role == "leader" and member.ready:
+                    return member.id
+                if member.leader not in (None, member.id):
+                    assert member.leader is not None
+                    return member.leader
+                await self._node.wait_event()
+        if (words := self._node.removed_members.get(member.id)) is not None:
+            raise NoLeader(
+                f"{member.id} was removed from its cluster {words}; run this command on a "
+                "current member"
+            )
+        raise NoLeader(
+            f"{member.id} cannot find a leader, so nothing was changed; dnslbctl status shows why"
+        )
+
+    # ------------------------------------------------------------------------------- requests
+
+    async def forward_raft_command(self, leader: str, command: ClusterCommand) -> ClusterReply:
+        """Forward a Raft admin command to the leader, and return its reply.
+
+        Raises `CommandRefused`; the subclass `NotLeader` carries the address to contact instead.
+        """
+        answer = await self._request(leader, lambda t: RaftCommandRequest(t, command), RAFT_S_MAX)
+        return _require_reply(leader, answer.raft)
+
+    async def forward_operator_command(
+        self, leader: str, command: Command, timeout_s: float
+    ) -> CommandReply:
+        """Forward an operator command to the leader.
+
+        Raises the same errors as `forward_raft_command`.
+        """
+        answer = await self._request(
+            leader, lambda t: OperatorCommandRequest(t, command, timeout_s), timeout_s + SPARE_S
+        )
+        return _require_reply(leader, answer.command)
+
+    async def forward_query(self, leader: str, path: str, parameters: Mapping[str, str]) -> bytes:
+        """Forward a control API query to the leader, and return the response body."""
+        answer = await self._request(
+            leader, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX
+        )
+        return _require_reply(leader, answer.read)
+
+    async def query_member(self, peer: str, path: str, parameters: Mapping[str, str] = {}) -> bytes:
+        """Send one of `peer_queries.LOCAL_QUERY_PATHS` to a connected member, and return its
+        response.
+
+        Raises `CommandRefused` if the member does not respond.
+        """
+        answer = await self._request(
+            peer, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX
+        )
+        return answer.read or b""
+
+    async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
+        """Send a query to every other member, and collect each one's own response or error."""
+        told = MemberAnswers({}, {})
+        own = {**parameters, HERE: "1"}
+
+        async def ask(peer: str) -> None:
+            try:
+                reply = await self._request(
+                    peer, lambda ticket: ReadRequest(ticket, path, own), READ_S_MAX
+                )
+                told.answers[peer] = reply.read or b""
+            # The peer timed out, its response was too large, or its release does not know the
+            # query.
+            except CommandRefused as refused:
+                told.silent[peer] = str(refused)
+
+        member, connected = self._node.member, self._node.transport.peers
+        async with trio.open_nursery() as nursery:
+            for other in member.configuration.members:
+                if other.id in connected:
+                    nursery.start_soon(ask, other.id)
+                elif other.id != member.id:
+                    told.silent[other.id] = f"not connected to {member.id}"
+        return told
+
+    async def _request(
+        self, leader: str, ask: Callable[[int], LeaderRequest], timeout_s: float
+    ) -> LeaderReply:
+        if leader not in self._node.transport.peers:
+            known = self._node.member.configuration.find(leader)
+            if known is None:
+                raise NoLeader(
+                    f"the leader is {leader}, but this member does not know its address yet"
+                )
+            raise NotLeader(leader, known.address)
+        ticket = next(self._tickets)
+        question = ask(ticket)
+        reads, own = isinstance(question, ReadRequest), _is_local_query(question)
+        request = self._waiting[ticket] = _PendingRequest(leader, reads, own)
+        request.scope.deadline = mono_s() + timeout_s
+        try:
+            self.send(leader, question)
+            with request.scope:
+                await request.event.wait()
+        finally:
+            del self._waiting[ticket]
+        answer = request.answer
+        if answer is None and request.own:
+            raise CommandRefused(f"no response within {timeout_s:g} s, or the connection was lost")
+        if answer is None and request.reads:
+            raise NoLeader(f"no response from {leader}, the last known leader")
+        if answer is None:
+            may_repeat = isinstance(question, OperatorCommandRequest) and question.command.wait
+            raise (WaitInterrupted if may_repeat else CommandInDoubt)(
+                f"no response from {leader}, the last known leader: the command may or may not "
+                "have been applied; check before you retry"
+            )
+        if answer.refusal is not None:
+            raise _REFUSALS[answer.leaderless, answer.command is not None](answer.refusal)
+        return answer
+
+    def send(self, peer: str, message: PeerMessage) -> None:
+        """Send a message to a peer without waiting; delivery is not guaranteed.
+
+        An oversized message, which its own limits should prevent, is dropped and logged once per
+        message type.
+        """
+        data = peer_messages.to_bytes(message)
+        if len(data) <= PEER_PAYLOAD_BYTES_MAX:
+            self._node.transport.send(peer, PeerPayload(data))
+        elif type(message) not in self._oversized_types:
+            self._oversized_types.add(type(message))
+            tag = message.__struct_config__.tag
+            text = (
+                f"dropped a message of type {tag} to another member: {len(data)} bytes exceeds the "
+                f"limit of {PEER_PAYLOAD_BYTES_MAX}"
+            )
+            self._note("notice", text)
+
+    # -------------------------------------------------------------------------------- answers
+
+    def receive(self, peer: str, message: LeaderRequest | LeaderReply) -> None:
+        match message:
+            case LeaderReply():
+                request = self._waiting.get(message.ticket)
+                if request is not None and request.leader == peer:
+                    request.answer = request.answer or message
+                    request.event.set()
+            case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest():
+                if self._nursery is None or self._in_flight_count >= UNDER_WAY_MAX:
+                    busy = f"{UNDER_WAY_MAX} commands are already in progress; try again"
+                    self.send(peer, LeaderReply(message.ticket, refusal=busy))
+                    return
+                self._in_flight_count += 1
+                self._nursery.start_soon(self._serve, peer, message)
+
+    async def _serve(self, peer: str, ask: LeaderRequest) -> None:
+        try:
+            self.send(peer, await self._handle_request(ask))
+        finally:
+            self._in_flight_count -= 1
+
+    async def _handle_request(self, ask: LeaderRequest) -> LeaderReply:
+        member = self._node.member
+        if member.role != "leader" and not _is_local_query(ask):
+            sentence = f"{member.id} is no longer the leader; nothing was changed"
+            return LeaderReply(ask.ticket, refusal=sentence, leaderless=True)
+        try:
+            if isinstance(ask, RaftCommandRequest):
+                return LeaderReply(
+                    ask.ticket, raft=await self._leader.execute_as_leader(ask.command)
+                )
+            if isinstance(ask, ReadRequest):
+                data = await self._leader.read_here(ask.path, ask.parameters)
+                if len(data) > READ_BYTES_MAX:
+                    raise CommandRefused(
+                        "the response is too large to forward between members; run the "
+                        f"command directly on {member.id}"
+                    )
+                return LeaderReply(ask.ticket, read=data)
+            reply = await self._leader.perform_here(ask.command, ask.timeout_s)
+            return LeaderReply(ask.ticket, command=reply)
+        except CommandRefused as refused:
+            lost = isinstance(refused, NoLeader | NotLeader)
+            doubt = CommandReply(False) if isinstance(refused, CommandInDoubt) else None
+            return LeaderReply(ask.ticket, command=doubt, refusal=str(refused), leaderless=lost)
+
+    def disconnected(self, peer: str) -> None:
+        """Fail all requests that are waiting for a response from ``peer``."""
+        for request in self._waiting.values():
+            if request.leader == peer:
+                request.event.set()
+
+    def after_event(self) -> None:
+        """Shorten the timeout of requests to a former leader, which may be down or unreachable."""
+        leader, now = self._node.member.leader, mono_s()
+        for request in self._waiting.values():
+            if request.leader == leader or request.own:
+                continue
+            if request.reads:
+                request.event.set()
+            elif leader is not None:
+                request.scope.deadline = min(request.scope.deadline, now + LATE_S)
+
+
+Answer = TypeVar("Answer")
+
+
+def _require_reply(leader: str, answer: Answer | None) -> Answer:
+    """Return ``answer``, or raise `CommandRefused` if the reply was of the wrong type (None)."""
+    if answer is None:
+        raise CommandRefused(
+            f"{leader} sent an unexpected response; it may be running a different dnslb version."
+        )
+    return answer
+
+
+def _is_local_query(ask: LeaderRequest) -> bool:
+    """Return whether the request asks for the receiver's own data, so any member can serve it."""
+    return isinstance(ask, ReadRequest) and (
+        HERE in ask.parameters or ask.path in LOCAL_QUERY_PATHS
+    )

@@ -1,0 +1,182 @@
+"""Queries that a member sends to its peers for their local alerts and configuration details.
+
+The responses are shown to the operator and rank the leader's successors; no safety rule depends on
+them. A release that does not know a query rejects it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
+from typing import Annotated
+
+import msgspec
+import trio
+from msgspec import Meta
+
+from dnslb.api.alert_kinds import Kind, PeerKind
+from dnslb.election.raft.network.peer_messages import ALERT_FACTS, ALERTS_MAX, Alert
+from dnslb.election.raft.peers.peer_clocks import CLOCK
+from dnslb.errors import CommandRefused
+from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
+from dnslb.ports import Alerts
+
+ALERTS, CONFIGURATION = "own-alerts", "own-configuration"
+"""The `peers.ReadRequest` paths that query a member for its own alerts and its own configuration.
+
+Older releases mistake these paths for the name of an unknown load balancer, and reject the query.
+"""
+PROBE = "own-probe"
+"""The query path that asks a member to probe the DNS providers; see `successor_probes`."""
+FEATURES = "own-features"
+"""The path of the query for the optional messages that a member understands."""
+LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES, CLOCK))
+ASK_EVERY_S = 5.0
+SHOWN_MAX = 3
+
+Parts = Mapping[str, Mapping[str, str]]
+"""Digests of a configuration's items, by subject and item: for example, of the endpoint 192.0.2.1
+in the load balancer www.example.org.
+"""
+Ask = Callable[[str, str], Awaitable[bytes]]
+"""A function that sends a query as ``(peer, path)`` and returns the response, or raises
+`CommandRefused`.
+"""
+
+_encode = msgspec.msgpack.Encoder().encode
+_alerts = msgspec.msgpack.Decoder(Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]).decode
+_features = msgspec.msgpack.Decoder(frozenset[str]).decode
+_parts = msgspec.msgpack.Decoder(dict[str, dict[str, str]]).decode
+
+
+class OwnAlerts:
+    """A `dnslb.ports.Alerts` wrapper that keeps a copy of each alert for other members to query."""
+
+    def __init__(self, alerts: Alerts) -> None:
+        self._alerts = alerts
+        self._rows: dict[tuple[str, str], Alert] = {}
+
+    def put(
+        self,
+        severity: Severity,
+        kind: Kind | PeerKind,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
+    ) -> None:
+        self._alerts.put(severity, kind, subject, sentence, next_step, facts)
+        self._rows[kind, subject] = Alert(severity, kind, subject, 0.0, sentence, next_step)
+
+    def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
+        self._alerts.clear(kind, subject)
+        for key in [k for k in self._rows if k[0] == kind and subject in (None, k[1])]:
+            del self._rows[key]
+
+    def to_bytes(self) -> bytes:
+        return _encode(tuple(self._rows.values())[:ALERTS_MAX])
+
+
+class PeerPoller:
+    """Polls the other members for their local alerts and for configuration differences."""
+
+    def __init__(self, me: str, ask: Ask) -> None:
+        self._me = me
+        self._query_peer = ask
+        self._differences: dict[tuple[str, str, str], str] = {}
+        # The local alerts of each connected member.
+        self.alerts: dict[str, tuple[Alert, ...]] = {}
+        self._features: dict[str, frozenset[str]] = {}
+        # Computes the item digests of our own configuration; slow if that is large.
+        self.parts: Callable[[], Parts] = dict
+
+    def disconnected(self, peer: str) -> None:
+        self.alerts.pop(peer, None)
+        self._features.pop(peer, None)
+
+    def has_feature(self, peer: str, feature: str) -> bool:
+        """Return whether the peer has announced this feature since it connected."""
+        return feature in self._features.get(peer, ())
+
+    async def poll(self, digests: Mapping[str, str], ours: str) -> None:
+        """Query the peers in ``digests``, which maps each one to its configuration digest."""
+        async with trio.open_nursery() as nursery:
+            for peer, theirs in digests.items():
+                nursery.start_soon(self._poll_peer, peer, theirs, ours)
+                if peer not in self._features:
+                    nursery.start_soon(self._ask_features, peer)
+
+    async def refresh_alerts(self, peers: Iterable[str], timeout_s: float) -> set[str]:
+        """Query the local alerts of ``peers`` now, and return the peers that sent them in time."""
+        responded: set[str] = set()
+
+        async def refresh(peer: str) -> None:
+            with suppress(CommandRefused, msgspec.MsgspecError), trio.move_on_after(timeout_s):
+                self.alerts[peer] = _alerts(await self._query_peer(peer, ALERTS))
+                responded.add(peer)
+
+        async with trio.open_nursery() as nursery:
+            for peer in peers:
+                nursery.start_soon(refresh, peer)
+        return responded
+
+    async def _ask_features(self, peer: str) -> None:
+        # Do not remember a failure, so that the next poll asks again. The cause may be a timeout,
+        # rather than an older release that does not know the query.
+        with suppress(CommandRefused, msgspec.MsgspecError):
+            self._features[peer] = _features(await self._query_peer(peer, FEATURES))
+
+    async def _poll_peer(self, peer: str, theirs: str, ours: str) -> None:
+        # Ignore a rejected query or a malformed response; older releases produce both.
+        with suppress(CommandRefused, msgspec.MsgspecError):
+            self.alerts[peer] = _alerts(await self._query_peer(peer, ALERTS))
+            if theirs == ours or (peer, theirs, ours) in self._differences:
+                return
+            parts = _parts(await self._query_peer(peer, CONFIGURATION))
+            mine = await trio.to_thread.run_sync(self.parts)
+            known = {k: told for k, told in self._differences.items() if k[0] != peer}
+            self._differences = {
+                **known,
+                (peer, theirs, ours): _describe_differences(parts, mine, peer, self._me),
+            }
+
+    def difference(self, peer: str, theirs: str, ours: str) -> str:
+        """Describe how the configurations with these digests differ, or return "" if unknown."""
+        return self._differences.get((peer, theirs, ours), "")
+
+    async def answer(self, path: str, alerts: OwnAlerts) -> bytes:
+        """Return the response to another member's query for our alerts or configuration."""
+        if path == ALERTS:
+            await trio.lowlevel.checkpoint()
+            return alerts.to_bytes()
+        if path == FEATURES:
+            await trio.lowlevel.checkpoint()
+            return _encode([ALERT_FACTS])
+        return _encode(await trio.to_thread.run_sync(self.parts))
+
+
+def _item_name(subject: str, item: str) -> str:
+    """Return the operator's name for an item of `digests.digest_parts`."""
+    if item != "options":
+        return f"{item} in {subject}"
+    return "[guard]" if subject == "guard" else subject
+
+
+def _describe_differences(theirs: Parts, ours: Parts, peer: str, me: str) -> str:
+    """Describe configuration differences, such as "only m3 has 192.0.2.77 in www.example.org"."""
+    found = []
+    for subject in sorted({*theirs, *ours}):
+        there, here = theirs.get(subject), ours.get(subject)
+        if there is None or here is None:
+            found.append(f"only {me if there is None else peer} has {subject}")
+            continue
+        for item in sorted({*there, *here}):
+            if item not in here or item not in there:
+                found.append(f"only {peer if item in there else me} has {item} in {subject}")
+            elif there[item] != here[item]:
+                found.append(f"the settings of {_item_name(subject, item)} differ")
+    if not found:
+        return "only the order of their entries differs"
+    more = len(found) - SHOWN_MAX
+    rest = "there is 1 more difference" if more == 1 else f"there are {more} more differences"
+    return "; ".join([*found[:SHOWN_MAX], *([rest] if more > 0 else [])])

@@ -1,0 +1,68 @@
+"""Asks the other Raft voters which DNS providers they can reach, and hands over to one of them."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+
+import msgspec
+import trio
+
+from dnslb.election.interfaces import Probe
+from dnslb.election.raft.elector import RaftElector
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peers.forwarding import LeaderForwarding
+from dnslb.election.raft.peers.peer_queries import PROBE
+from dnslb.errors import CommandRefused
+from dnslb.model.election.successor_probe_messages import ROUND_S, ProbeReply, ProbeRequest
+
+log = logging.getLogger("dnslb.election.raft.successors")  # JSON logs show this name
+_REQUEST = "request"
+
+
+class RaftSuccessors:
+    """Implements `dnslb.election.interfaces.Successors` for a Raft cluster."""
+
+    def __init__(
+        self, node: RaftNode, forwarding: LeaderForwarding, elector: RaftElector, probe: Probe
+    ) -> None:
+        self._node = node
+        self._forwarding = forwarding
+        self._elector = elector
+        self._probe = probe
+
+    @property
+    def others(self) -> int:
+        member = self._node.member
+        return len(member.configuration.voters - {member.id})
+
+    async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
+        parameters = {_REQUEST: msgspec.json.encode(request).decode()}
+        replies: dict[str, ProbeReply] = {}
+
+        async def ask_one(peer: str) -> None:
+            try:
+                reply = await self._forwarding.query_member(peer, PROBE, parameters)
+                replies[peer] = msgspec.json.decode(reply, type=ProbeReply)
+            except (CommandRefused, msgspec.MsgspecError) as error:
+                # Releases before 0.4.0 reject this request, so they are never chosen as successor.
+                log.debug("%s did not probe the providers: %s", peer, error)
+
+        ranked = await self._elector.rank_successors()
+        with trio.move_on_after(ROUND_S):
+            async with trio.open_nursery() as nursery:
+                for peer in ranked:
+                    nursery.start_soon(ask_one, peer)
+        return {peer: replies[peer] for peer in ranked if peer in replies}
+
+    async def hand_over(self, member: str) -> str:
+        successor, _ = await self._elector.hand_over(member)
+        return successor
+
+    async def answer(self, parameters: Mapping[str, str]) -> bytes:
+        """Serve the leader's probe request. Raises `CommandRefused` if it is malformed."""
+        try:
+            request = msgspec.json.decode(parameters.get(_REQUEST, ""), type=ProbeRequest)
+        except msgspec.MsgspecError as error:
+            raise CommandRefused(f"invalid probe request: {error}") from error
+        return msgspec.json.encode(await self._probe(request))

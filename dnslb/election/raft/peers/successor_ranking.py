@@ -1,0 +1,30 @@
+"""Ranks the voters as successors of this leader, for every kind of leadership transfer."""
+
+from __future__ import annotations
+
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peers.peer_queries import PeerPoller
+from dnslb.model.election.successor_probe_messages import PROVIDER_UNREACHABLE
+
+
+async def rank_successors(node: RaftNode, poller: PeerPoller) -> list[str]:
+    """Return the other connected voters, with the best successor first.
+
+    A member that can write DNS beats one that reports an unreachable provider or a critical fault
+    of its own. Next, a member that responds now beats one that does not. Then the longer log wins.
+    """
+    member = node.member
+    voters = member.configuration.voters & node.transport.peers
+    if len(voters) < 2:
+        return list(voters)
+    # The regular poll is too slow for a member that handed over a moment ago.
+    responded = await poller.refresh_alerts(voters, 2 * member.settings.timings.heartbeat_s)
+
+    def rank(voter: str) -> tuple[bool, bool, int, str]:
+        is_impaired = any(
+            alert.kind == PROVIDER_UNREACHABLE or alert.severity == "critical"
+            for alert in poller.alerts.get(voter, ())
+        )
+        return not is_impaired, voter in responded, member.match_of(voter), voter
+
+    return sorted(voters, key=rank, reverse=True)

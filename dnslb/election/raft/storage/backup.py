@@ -1,0 +1,76 @@
+"""Takes the snapshot that `dnslbctl raft snapshot save` writes to a file."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from dnslb.election import state_codec
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
+from dnslb.election.state_codec import SavedState
+from dnslb.errors import CommandRefused
+from dnslb.model.election.cluster import Backup, ClusterCommand, ClusterReply
+from dnslb.model.operator_commands import OperatorState
+from dnslb.model.state.stored_state import StoredState
+from dnslb.net.clock import Clock
+
+CONFIRM_S_MAX = 3.0
+"""The time allowed to confirm that this member is up to date; less than the client's timeout."""
+
+Execute = Callable[[ClusterCommand], Awaitable[ClusterReply]]
+
+
+def is_empty(state: StoredState) -> bool:
+    """Return whether the state is empty.
+
+    That means no owned records, operator commands, discovered endpoints or auto-detected checks.
+    """
+    checkpoint = state.checkpoint
+    has_content = checkpoint.owned or checkpoint.found or checkpoint.ways
+    return not has_content and state.operator == OperatorState()
+
+
+async def take_backup(
+    node: RaftNode, machine: ReplicatedStateMachine, execute: Execute, clock: Clock
+) -> Backup:
+    """Return this member's replicated state as a state file, and whether it may be stale.
+
+    ``execute`` runs a Raft command on the leader. Raises `CommandRefused` if the state is empty, so
+    that an empty backup never replaces a good one.
+    """
+    stale = await _why_stale(node, execute)
+    if is_empty(machine.state):
+        why = (
+            f" and may be out of date ({stale}); take the snapshot on another member"
+            if stale
+            else ", because the cluster has stored nothing yet"
+        )
+        raise CommandRefused(
+            f"no snapshot was taken: {node.member.id} has no records or overrides{why}"
+        )
+    saved = SavedState(machine.state, saved_wall=clock.now().wall, guard_wall=machine.composed_wall)
+    return Backup(state_codec.to_bytes(saved), stale)
+
+
+async def _why_stale(node: RaftNode, execute: Execute) -> str | None:
+    """Wait until this member has applied every committed log entry.
+
+    Returns None on success, and otherwise the reason why its state may be outdated. The wait uses a
+    barrier: an empty log entry that commits after all earlier ones, and that every release
+    supports.
+    """
+    why = f"no leader confirmed within {CONFIRM_S_MAX:g} s that this member is up to date"
+    with trio.move_on_after(CONFIRM_S_MAX):
+        try:
+            reply = await execute(ClusterCommand("barrier", (), "snapshot save"))
+        except CommandRefused as refused:
+            return str(refused).rstrip(".")
+        index = reply.values["index"]
+        assert isinstance(index, int)
+        why = f"{node.member.id} did not catch up with the leader within {CONFIRM_S_MAX:g} s"
+        while node.member.applied < index:
+            await node.wait_event()
+        return None
+    return why

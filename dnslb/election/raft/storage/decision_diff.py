@@ -1,0 +1,270 @@
+"""Encodes the controller's decisions as a diff against the previous ones, in bounded steps. No I/O.
+
+In a large installation, the withdrawal guard's state takes megabytes, and one decision changes
+little of it. Ages are stored relative to a fixed point in time, the *anchor*, so that the passage
+of time alone is not a change. Events after the anchor have negative ages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from itertools import islice
+from statistics import median_low
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace as with_
+
+from dnslb.compat.stored_state import (
+    StoredFlaps,
+    decode_flaps,
+    decode_places,
+    encode_flaps,
+    encode_places,
+)
+from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.stored_state import (
+    Checkpoint,
+    GuardMemory,
+    HeldWithdrawals,
+    Member,
+    OwnedRRset,
+    RecordDecisions,
+    WithdrawalWindow,
+)
+
+AGE_S_OFF_MAX = 0.5
+"""When two versions of the state are compared, ages that differ by at most this many seconds count
+as equal. Small differences only reflect the delay in recording a decision.
+"""
+ROWS_MAX = 2000
+"""The maximum number of changed items in one `DecisionStep`.
+
+A member needs about 20 ms to apply that many.
+"""
+_OTHER_BALANCERS_KEY = ""
+"""The withdrawal guard stores an address count per load balancer.
+
+The counts of all load balancers without a recent withdrawal are added up and stored under this one
+key.
+"""
+_SAMPLE = 200
+
+
+class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """One step of a diff to the stored decisions. In each mapping, None removes the key.
+
+    A new leader must be able to continue from the state after any step. That holds because DNS is
+    written only after the last step, and because owned records are removed before the record of
+    where their zone was hosted (`safety.md` 3.8). All ages are as of when the step was proposed.
+    """
+
+    since_wall: float
+    """Identifies the stored state that this diff applies to, by the wall-clock time of its last
+    decision.
+    """
+    anchor_age_s: float
+    """The seconds since the reference time to which all stored ages are relative (the anchor)."""
+    episodes: int
+    window_age_s: float | None = None
+    anew: bool = False
+    """Whether the withdrawal limit has started a new time window since the previous decision."""
+    published: int = 0
+    """The number of addresses that were in DNS when the withdrawal limit's time window started."""
+    base: dict[str, int] = {}
+    withdrawn: dict[Member, None] = {}
+    held: dict[RRsetKey, HeldWithdrawals | None] = {}
+    flaps: dict[Member, tuple[int, float | None, float] | None] = {}
+    """The changed flap histories, as tuples in the field order of `StoredFlaps`."""
+    lost: dict[Member, float | None] = {}
+    owned: dict[RRsetKey, OwnedRRset | None] = {}
+    places: dict[str, str] = {}
+    kept_out: dict[Member, bool] = {}
+    """Changes to the set of withdrawn endpoints that need approval to be republished.
+
+    True adds an endpoint to the set, and False removes it.
+    """
+
+    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
+        """Return ``checkpoint`` with this step applied.
+
+        The ages in the result are measured at the diff's fixed reference time (the anchor), not at
+        the present.
+        """
+        old, past_s = checkpoint.guard, self.anchor_age_s
+        held = {
+            key: one and replace(one, age_s=one.age_s - past_s) for key, one in self.held.items()
+        }
+        flaps = {
+            member: one
+            and decode_flaps(
+                StoredFlaps(one[0], None if one[1] is None else one[1] - past_s, one[2] - past_s)
+            )
+            for member, one in self.flaps.items()
+        }
+        kept_out = old.kept_out.difference(self.kept_out).union(
+            member for member, is_kept in self.kept_out.items() if is_kept
+        )
+        lost = {m: None if age_s is None else age_s - past_s for m, age_s in self.lost.items()}
+        guard = GuardMemory(
+            self._window(old.window),
+            _merged(old.held, held),
+            _merged(old.flaps, flaps),
+            self.episodes,
+            _merged(old.lost, lost),
+            kept_out,
+        )
+        return RecordDecisions(self.owned, guard, *decode_places(self.places)).apply(checkpoint)
+
+    def _window(self, old: WithdrawalWindow | None) -> WithdrawalWindow | None:
+        if self.window_age_s is None:
+            return None
+        if old is None or self.anew:
+            old = WithdrawalWindow(self.window_age_s - self.anchor_age_s, {})
+        base = {**old.base, **self.base}
+        base.pop(_OTHER_BALANCERS_KEY, None)
+        others = self.published - sum(base.values())
+        if others > 0:
+            base[_OTHER_BALANCERS_KEY] = others
+        return WithdrawalWindow(old.age_s, base, old.withdrawn | self.withdrawn.keys())
+
+    def split(self, wall: float) -> Iterator[DecisionStep]:
+        """Split the diff into steps of at most `ROWS_MAX` items, all recorded at time ``wall``."""
+        rest = {name: iter(getattr(self, name).items()) for name in _ROWS}
+        count = sum(len(getattr(self, name)) for name in _ROWS)
+        step = self
+        for _ in range(0, max(1, count), ROWS_MAX):
+            room, rows = ROWS_MAX, {}
+            for name, left in rest.items():
+                rows[name] = dict(islice(left, room))
+                room -= len(rows[name])
+            yield with_(step, **rows)
+            step = with_(self, since_wall=wall, anew=False)
+
+
+_ROWS = ("base", "withdrawn", "held", "flaps", "lost", "owned", "places", "kept_out")
+
+
+def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: float) -> DecisionStep:
+    """Return the decisions in ``record`` as a diff against the stored guard state ``old``.
+
+    The ages in ``old`` are measured at a fixed earlier reference time (the anchor), not at the
+    present.
+    """
+    new, window = record.guard, record.guard.window
+    past_s = _anchor_age_s(old, new)
+    named = {lb: n for lb, n in window.base.items() if lb != _OTHER_BALANCERS_KEY} if window else {}
+    before = old.window
+    anew = (
+        before is None
+        or window is None
+        or not _is_older(before.age_s, window.age_s, past_s)
+        or not before.withdrawn <= window.withdrawn
+        or not before.base.keys() - {_OTHER_BALANCERS_KEY} <= named.keys()
+    )
+    known, gone = (before.base, before.withdrawn) if before and not anew else ({}, frozenset())
+    return DecisionStep(
+        since_wall,
+        past_s,
+        new.episodes,
+        window.age_s if window else None,
+        anew,
+        sum(window.base.values()) if window else 0,
+        {lb: n for lb, n in named.items() if known.get(lb) != n},
+        dict.fromkeys(window.withdrawn - gone if window else ()),
+        _removed(old.held, new.held)
+        | {
+            key: one
+            for key, one in new.held.items()
+            if (was := old.held.get(key)) is None
+            or (was.episode, was.addresses) != (one.episode, one.addresses)
+            or not _is_older(was.age_s, one.age_s, past_s)
+        },
+        _removed(old.flaps, new.flaps)
+        | {
+            member: (encode_flaps(one).count, one.returned_age_s, one.changed_age_s)
+            for member, one in new.flaps.items()
+            if (known_flaps := old.flaps.get(member)) is None
+            or known_flaps.count != one.count
+            or known_flaps.failures != one.failures
+            or not _is_older(known_flaps.changed_age_s, one.changed_age_s, past_s)
+            or not _is_older(known_flaps.returned_age_s, one.returned_age_s, past_s)
+        },
+        _removed(old.lost, new.lost)
+        | {
+            member: age_s
+            for member, age_s in new.lost.items()
+            if not _is_older(old.lost.get(member), age_s, past_s)
+        },
+        dict(record.owned),
+        _order_zone_locations(encode_places(record.places, record.naming)),
+        dict.fromkeys(old.kept_out - new.kept_out, False)
+        | dict.fromkeys(new.kept_out - old.kept_out, True),
+    )
+
+
+def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
+    """Estimate the seconds since the reference time (the anchor) at which the ages in ``old`` were
+    measured.
+
+    The estimate is the median increase of the ages that appear in both ``old`` and ``new``. A clock
+    would be less accurate, because decisions wait for varying times before they are proposed. If
+    the two states have no ages in common, the result is 0.
+    """
+    grew = [
+        new.lost[member] - age_s
+        for member, age_s in islice(old.lost.items(), _SAMPLE)
+        if member in new.lost
+    ]
+    grew += [
+        new.flaps[member].changed_age_s - one.changed_age_s
+        for member, one in islice(old.flaps.items(), _SAMPLE)
+        if member in new.flaps
+    ]
+    grew += [
+        new.held[key].age_s - one.age_s
+        for key, one in islice(old.held.items(), _SAMPLE)
+        if key in new.held
+    ]
+    if old.window and new.window:
+        grew.append(new.window.age_s - old.window.age_s)
+    return median_low(grew) if grew else 0.0
+
+
+def _order_zone_locations(places: Mapping[str, str]) -> dict[str, str]:
+    """Sort the changes to the zones' stored locations (provider, server and owner id) into a safe
+    order.
+
+    The changes may be stored in several steps. Zones with a location of their own come first, then
+    the default location, then zones that revert to the default. In this order, an intermediate
+    state may make a zone appear to have moved when it has not, which only needs the operator's
+    confirmation. It never hides a real move.
+    """
+
+    def turn(item: tuple[str, str]) -> int:
+        zone, place = item
+        return 1 if zone == PLACE_OF_ALL else 0 if place else 2
+
+    return dict(sorted(places.items(), key=turn))
+
+
+def _is_older(before_s: float | None, after_s: float | None, by_s: float) -> bool:
+    if before_s is None or after_s is None:
+        return before_s is after_s
+    return -AGE_S_OFF_MAX <= before_s + by_s - after_s <= AGE_S_OFF_MAX
+
+
+def _removed(old: Mapping[Any, object], new: Mapping[Any, object]) -> dict[Any, None]:
+    return dict.fromkeys(key for key in old if key not in new)
+
+
+def _merged(old: Mapping[Any, Any], changes: Mapping[Any, Any]) -> Mapping[Any, Any]:
+    if not changes:
+        return old
+    merged = {**old, **changes}
+    for key, value in changes.items():
+        if value is None:
+            del merged[key]
+    return merged

@@ -1,0 +1,70 @@
+"""Restores a running Raft member's database if its directory is lost.
+
+`dnslb.election.state_directory_monitor` detects the loss.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import trio
+
+from dnslb.election.raft.elector import RaftElector
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
+from dnslb.election.state_directory import StateDirectory
+from dnslb.election.state_directory_monitor import CHECK_EVERY_S, StateDirectoryMonitor
+from dnslb.errors import CommandRefused
+
+RESTART_ADVICE = (
+    "first back up the state with dnslbctl raft snapshot save FILE. A member that restarts "
+    "with an empty directory must be removed from its cluster and added again"
+)
+
+
+class MemberFiles:
+    """Implements `dnslb.election.state_directory_monitor.StateFiles` for a Raft member's database.
+
+    Until the files are rewritten, the member keeps using the database that it has open. That is
+    safe: a restart finds either that complete database or none, and an empty directory is never
+    accepted as this member (`safety.md` 5.2). Like all database access, the rewrite runs on the
+    event loop, so nothing changes during the copy.
+    """
+
+    def __init__(self, directory: StateDirectory, store: SqliteStore, node: RaftNode) -> None:
+        self._directory = directory
+        self._store = store
+        self._node = node
+
+    async def is_in_place(self) -> bool:
+        return self._directory.is_locked() and self._store.is_in_place()
+
+    async def is_replaced(self) -> bool:
+        return self._store.is_replaced()
+
+    async def rewrite(self) -> Path | None:
+        if self._store.is_in_place():
+            return None
+        journal = self._node.member.journal
+        kept = self._store.rewrite(journal.hard_state, tuple(journal.entries), journal.snapshot)
+        # If the directory was moved away, it is now a stale copy. Announce a new run id, so that
+        # the other members reject any process that is started on that copy.
+        self._node.renew_run()
+        return kept
+
+
+async def hand_over_on_directory_conflict(
+    watch: StateDirectoryMonitor, node: RaftNode, elector: RaftElector
+) -> None:
+    """Transfer the leadership whenever another process has locked our state directory.
+
+    Runs forever.
+    """
+    while True:
+        await trio.sleep(CHECK_EVERY_S)
+        if watch.is_taken and node.member.role == "leader":
+            # If no member can take over, the state directory alert stays active and the loop
+            # retries.
+            with contextlib.suppress(CommandRefused):
+                await elector.hand_over(None)

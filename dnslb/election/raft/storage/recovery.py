@@ -1,0 +1,165 @@
+"""Creates a new cluster from a surviving member after permanent quorum loss, or from a backup.
+
+No I/O: the result is a single `WriteBatch`, so after an interruption the directory holds either the
+old member or the new one. `dnslb raft recover` asks the operator for confirmation first.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from msgspec import structs
+
+from dnslb.election.raft.consensus.log import (
+    NO_OP,
+    ConfigurationChange,
+    HardState,
+    RaftConfiguration,
+    RaftEntry,
+    RaftLog,
+    RaftServer,
+    RaftSnapshot,
+    WriteBatch,
+    bootstrap_entry,
+    configuration_change,
+    configuration_command,
+)
+from dnslb.election.raft.storage.state_machine import DELTA_SINCE, ReplicatedStateMachine
+from dnslb.election.state_codec import SavedState
+from dnslb.errors import CommandRefused
+
+
+@dataclass(frozen=True, slots=True)
+class LostCluster:
+    """What a surviving member's directory records about a cluster that lost its quorum."""
+
+    cluster_id: str
+    epoch: int
+    us: RaftServer
+    """The surviving member."""
+    others: tuple[RaftServer, ...]
+    """The other members of the lost cluster.
+
+    This includes members that the latest configuration has dropped, if an earlier configuration may
+    still be in effect on other machines.
+    """
+    term: int
+    commit: int
+    """The highest log index known to be committed."""
+    last: int
+    """The last log index. Entries after ``commit`` may or may not have been committed."""
+    last_term: int
+
+
+def inspect_lost_cluster(journal: RaftLog, member_id: str) -> LostCluster:
+    """Summarize what a member's log records about its cluster.
+
+    Raises `CommandRefused` if the cluster cannot be recovered from this member.
+    """
+    newest, hard_state = journal.configuration, journal.hard_state
+    if not newest.cluster_id:
+        raise CommandRefused(
+            f"{member_id} does not belong to a cluster yet, so there is nothing to recover. To "
+            "add it to an existing cluster, use `dnslbctl raft add-voter`. To create a new "
+            "cluster, start it with --raft-bootstrap."
+        )
+    known: dict[str, RaftServer] = {}
+    for configuration in _configurations(journal):
+        known |= {one.id: one for one in configuration.members}
+    us = known.pop(member_id, None)
+    if us is None:
+        raise CommandRefused(
+            f"{member_id} is not a member of the cluster stored in this state directory "
+            f"(members: {', '.join(known)}). Check --instance-id and --raft-dir. If "
+            f"{member_id} was removed, run the recovery on another member."
+        )
+    if newest.voters == {member_id}:
+        raise CommandRefused(
+            f"There is nothing to recover: {member_id} is the only voter of cluster "
+            f"{newest.cluster_id}, so it has a quorum by itself. Start it normally."
+        )
+    others = tuple(known[one] for one in sorted(known))
+    return LostCluster(
+        newest.cluster_id,
+        newest.epoch,
+        us,
+        others,
+        hard_state.term,
+        hard_state.commit,
+        journal.last,
+        journal.last_term,
+    )
+
+
+def _configurations(journal: RaftLog) -> list[RaftConfiguration]:
+    """Return the latest committed configuration, followed by all later ones."""
+    commit = journal.hard_state.commit
+    later = (configuration_change(one.command) for one in journal.entries if one.position > commit)
+    _, committed = journal.configuration_at(commit)
+    return [committed, *(change.new for change in later if change is not None)]
+
+
+def recover_cluster(
+    journal: RaftLog, us: RaftServer, *, cluster_id: str, incarnation: str, epoch: int
+) -> WriteBatch:
+    """Return the write batch that makes ``us`` the only voter of a new cluster.
+
+    ``incarnation`` and ``cluster_id`` must be new random hexadecimal strings.
+
+    The old and new clusters can never be confused (`safety.md` 5.4). The new cluster id makes their
+    members reject each other, the higher epoch fences out the old cluster at providers that check
+    it, and the new incarnation frees this member from its old promises and votes. The whole log is
+    kept, since any entry may have been committed, and losing a pause is worse than keeping an
+    uncommitted one.
+    """
+    member = replace(us, suffrage="voter", incarnation=incarnation)
+    configuration = RaftConfiguration(cluster_id, epoch, (member,))
+    # Use a new term, so that no other log can contain the same entry.
+    term = journal.hard_state.term + 1
+    change = configuration_command(ConfigurationChange(RaftConfiguration(), configuration))
+    founding = RaftEntry(change, journal.last + 1, term)
+    hard_state = structs.replace(
+        journal.hard_state, term=term, voted=us.id, commit=founding.position, cluster_id=cluster_id
+    )
+    snapshot = journal.snapshot
+    if snapshot is not None:
+        snapshot = replace(snapshot, configuration=configuration)
+    return WriteBatch(
+        first=journal.first,
+        rewrite_from=journal.first,
+        entries=(*map(_strip_configuration, journal.entries), founding),
+        hard_state=hard_state,
+        snapshot=snapshot,
+        incarnation=incarnation,
+    )
+
+
+def restore(saved: SavedState, us: RaftServer, *, cluster_id: str, epoch: int) -> WriteBatch:
+    """Return the write batch that restores a backup into an empty directory.
+
+    ``us`` becomes the only voter of a new cluster. Its incarnation and ``cluster_id`` must be new
+    random hexadecimal strings.
+    """
+    checkpoint = saved.state.checkpoint
+    zones = {owned.zone for owned in checkpoint.owned.values()} | checkpoint.places.keys()
+    machine = ReplicatedStateMachine()
+    machine.state, machine.marked = saved.state, frozenset(zones)
+    machine.language, machine.composed_wall = DELTA_SINCE, saved.guard_wall
+    configuration = RaftConfiguration(cluster_id, epoch, (us,))
+    founding = bootstrap_entry(configuration)
+    index = founding.position
+    return WriteBatch(
+        first=index,
+        rewrite_from=1,
+        entries=(founding,),
+        hard_state=HardState(commit=index, cluster_id=cluster_id),
+        snapshot=RaftSnapshot(index, founding.term, configuration, index, machine.save()()),
+        incarnation=us.incarnation,
+    )
+
+
+def _strip_configuration(entry: RaftEntry) -> RaftEntry:
+    """Replace a configuration entry with a no-op, so that all other entries keep their indexes."""
+    if configuration_change(entry.command) is None:
+        return entry
+    return RaftEntry(NO_OP, entry.position, entry.term)

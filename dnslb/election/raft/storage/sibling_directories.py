@@ -1,0 +1,77 @@
+"""Finds the other member directories that share a parent directory with ours.
+
+They belong either to this machine's member under an earlier name, or to other members that run on
+this machine.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple
+
+from dnslb.election.raft.consensus.log import RaftInvariantError, RaftLog
+from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME, SqliteStore, copy_store
+from dnslb.election.state_directory import is_in_use
+from dnslb.errors import StoreError
+
+
+class SiblingMember(NamedTuple):
+    """A cluster member, as recorded in a sibling directory."""
+
+    id: str
+    address: str
+    directory: Path
+    used_at: float
+    """When this member's Raft database was last modified, as a Unix time."""
+
+
+def sibling_members(raft_dir: Path) -> Iterator[SiblingMember]:
+    """Yield each member that has a directory in ``raft_dir``, without modifying anything.
+
+    Skips directories that are unreadable, belong to no cluster yet, or are renamed copies.
+    """
+    try:
+        names = sorted(entry.name for entry in os.scandir(raft_dir) if entry.is_dir())
+    except OSError:
+        return
+    for directory in (raft_dir / name for name in names):
+        if (directory / DATABASE_NAME).is_file() and (found := _read(directory)) is not None:
+            yield found
+
+
+def _read(directory: Path) -> SiblingMember | None:
+    try:
+        used_at = max(path.stat().st_mtime for path in directory.glob(f"{DATABASE_NAME}*"))
+        with tempfile.TemporaryDirectory() as beside:
+            copy_store(directory, Path(beside))
+            journal = RaftLog(SqliteStore(Path(beside)))
+            journal.close()
+    except (OSError, ValueError, StoreError, RaftInvariantError):
+        return None
+    member = journal.configuration.find(directory.name)
+    if member is None or member.incarnation != journal.incarnation:
+        return None
+    return SiblingMember(member.id, member.address, directory, used_at)
+
+
+@cache
+def previous_member_id(raft_dir: Path, address: str) -> str | None:
+    """Return the id of the member that last ran on this machine at ``address``, or None.
+
+    The result is cached, so that a configuration reload gets the same id.
+    """
+    ours = [one for one in sibling_members(raft_dir) if one.address == address]
+    return max(ours, key=lambda one: one.used_at).id if ours else None
+
+
+def last_stopped_sibling(directory: Path) -> SiblingMember | None:
+    """Return the most recently used sibling member that is not running, or None.
+
+    It may be this member under an earlier name.
+    """
+    found = [one for one in sibling_members(directory.parent) if not is_in_use(one.directory)]
+    return max(found, key=lambda one: one.used_at, default=None)

@@ -1,0 +1,575 @@
+"""The replicated state: command encoding, the Raft state machine, and the state store on top.
+
+Members that apply the same commands have the same state. The state contains no monotonic clock
+values (`safety.md` 5.6): each command carries its proposer's wall clock time, from which each
+member computes ages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
+from itertools import islice
+
+import msgspec
+import trio
+
+from dnslb.compat.address_override_encoding import (
+    decode_override,
+    decode_subject,
+    encode_override,
+    encode_stored_subject,
+)
+from dnslb.compat.stored_state import (
+    StoredDecisions,
+    StoredSettlement,
+    decode_auto_checks,
+    decode_decisions,
+    encode_auto_checks,
+    encode_decisions,
+    encode_guard,
+    is_auto_check_source,
+)
+from dnslb.election import state_codec
+from dnslb.election.raft.consensus.core import ProposalResult
+from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
+from dnslb.election.raft.node import RaftNode, await_outcome
+from dnslb.election.raft.storage.decision_diff import DecisionStep, diff_decisions
+from dnslb.election.state_codec import SavedState
+from dnslb.errors import CommandRefused, InvalidValue, StoreError, StoreUncertain
+from dnslb.model.operator_commands import (
+    Approve,
+    ClearOverrides,
+    ClearPauses,
+    CommandRecord,
+    RejectHeldChanges,
+    RemoveSettledEntries,
+    RequestDeletion,
+    SetOverrides,
+    SetPause,
+)
+from dnslb.model.state.stored_state import (
+    ActivateConfig,
+    GuardMemory,
+    RecordAutoChecks,
+    RecordDecisions,
+    RecordDiscovered,
+    RecordIncidents,
+    StateChange,
+    StoredState,
+)
+from dnslb.net.clock import Clock
+from dnslb.ports import PublishState
+
+COMMAND_VERSION = 6
+"""The newest command version.
+
+Increment it for every new kind of command or field, and update `_required_version`. A leader
+proposes only commands that all members have announced support for (`safety.md` 5.5).
+"""
+PLAIN_ADDRESSES_SINCE = 5
+"""The first Raft command version that supports auto-detected checks.
+
+These checks are encoded as if they were discovered endpoints. Version 4 can read that encoding, so
+members can still be rolled back to it.
+"""
+CNAME_SINCE = 6
+"""The first Raft command version whose members can fail over between CNAME targets.
+
+No command requires this version: older members store a CNAME like any other RRset, and never write
+it.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class RecordMarkers:
+    """A Raft command that records that this cluster has written the ownership markers
+    of ``zones``.
+    """
+
+    zones: tuple[str, ...]
+
+
+class CommandPart(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """One part of a command that is too large for a single log entry.
+
+    The parts are consecutive in the log, and the last one (``number`` equals ``count``) applies the
+    command.
+    """
+
+    number: int
+    count: int
+    data: bytes
+
+
+ReplicatedChange = StateChange | RecordMarkers | DecisionStep | CommandPart
+
+_Encoded = ReplicatedChange | StoredDecisions | StoredSettlement
+_KINDS: dict[str, type[_Encoded]] = {
+    "approve": Approve,
+    "clear-overrides": ClearOverrides,
+    "clear-pauses": ClearPauses,
+    "decided": DecisionStep,
+    "decisions": StoredDecisions,
+    "deletion": RequestDeletion,
+    "drop": RejectHeldChanges,
+    "incidents": RecordIncidents,
+    "found": RecordDiscovered,
+    "markers": RecordMarkers,
+    "overrides": SetOverrides,
+    "part": CommandPart,
+    "pause": SetPause,
+    "put-in-force": ActivateConfig,
+    "settle": StoredSettlement,
+}
+DELTA_SINCE = 4
+"""The first Raft command version that records decisions as diffs and splits large commands.
+
+It also added the zones' locations and the addresses withdrawn as unhealthy to the recorded
+decisions. Version 3 was never released, and lacks some of these fields.
+"""
+KNOWN_TO_ALL = 2
+"""The highest Raft command version that every release supports.
+
+The leader can propose such commands without waiting for each member to announce its version. A
+member that was just added therefore never keeps the leader from storing the active configuration.
+"""
+_MIN_VERSION_BY_KIND = {
+    "decided": DELTA_SINCE,
+    "found": DELTA_SINCE,
+    "incidents": DELTA_SINCE,
+    "part": DELTA_SINCE,
+    "put-in-force": 2,
+}
+"""The command version that introduced each kind of command; 1 for those not listed."""
+PART_BYTES_MAX = 256 * 1024
+_NAMES = {kind: name for name, kind in _KINDS.items()}
+_encode = msgspec.msgpack.Encoder().encode
+_decoders = {name: msgspec.msgpack.Decoder(kind).decode for name, kind in _KINDS.items()}
+
+
+class _Command(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    by: str
+    wall: float
+    changes: list[tuple[str, msgspec.Raw]]
+
+
+class _Snapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """The stored form of a `ReplicatedStateMachine`, whose attributes explain the fields."""
+
+    saved: bytes
+    marked: list[str]
+    language: int = 1
+    parts: tuple[CommandPart, ...] = ()
+    """The parts received so far of an incomplete split command."""
+    anchor_age_s: float = 0.0
+
+
+_command = msgspec.msgpack.Decoder(_Command).decode
+_snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
+
+
+def _encode_change(change: ReplicatedChange) -> _Encoded:
+    """Convert a change to the older encoding, so that members on earlier releases can read it."""
+    match change:
+        case RecordAutoChecks():
+            return RecordDiscovered(encode_auto_checks(change.ways))
+        case RecordDecisions():
+            return encode_decisions(change)
+        case RemoveSettledEntries():
+            return StoredSettlement(change.held_ids, change.names)
+        case CommandRecord():
+            return StoredSettlement(command=change)
+        case SetOverrides():
+            return SetOverrides(tuple(map(encode_override, change.overrides)))
+        case ClearOverrides():
+            return ClearOverrides(
+                tuple((lb, encode_stored_subject(one)) for lb, one in change.keys)
+            )
+    return change
+
+
+def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
+    """Undo `_encode_change`."""
+    match change:
+        case RecordDiscovered() if ways := decode_auto_checks(change.found):
+            # Auto-detected checks are encoded as discovered endpoints. A leader on an older release
+            # cannot tell them apart and may remove both in one command, so split that command in
+            # two.
+            found = {
+                place: there
+                for place, there in change.found.items()
+                if not is_auto_check_source(place)
+            }
+            return (*([RecordDiscovered(found)] if found else []), RecordAutoChecks(ways))
+        case StoredDecisions():
+            return (decode_decisions(change),)
+        case StoredSettlement():
+            return (change.command or RemoveSettledEntries(change.held_ids, change.names),)
+        case SetOverrides():
+            return (SetOverrides(tuple(map(decode_override, change.overrides))),)
+        case ClearOverrides():
+            return (ClearOverrides(tuple((lb, decode_subject(one)) for lb, one in change.keys)),)
+    return (change,)
+
+
+def version_needed(changes: tuple[ReplicatedChange, ...]) -> int:
+    """Return the lowest command version that supports all of these changes."""
+    return max(map(_required_version, changes), default=1)
+
+
+def _required_version(change: ReplicatedChange) -> int:
+    if isinstance(change, RecordDecisions):
+        has_new_fields = (
+            change.places or change.naming or change.guard.lost or change.guard.kept_out
+        )
+        return DELTA_SINCE if has_new_fields else 1
+    return _MIN_VERSION_BY_KIND.get(_NAMES[type(_encode_change(change))], 1)
+
+
+def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[ReplicatedChange, ...]:
+    """Strip the fields that members older than `DELTA_SINCE` cannot read.
+
+    This lets the cluster keep recording decisions during a rolling upgrade.
+    """
+    return tuple(
+        replace(one, places={}, naming={}, guard=replace(one.guard, lost={}, kept_out=frozenset()))
+        if isinstance(one, RecordDecisions)
+        else one
+        for one in changes
+    )
+
+
+def commands_for_older_members(
+    changes: tuple[ReplicatedChange, ...],
+) -> Iterator[tuple[ReplicatedChange, ...]]:
+    """Yield the changes as Raft commands that older releases can read and that each fit in a log
+    entry.
+
+    Older releases do not support diffs, so each command contains the withdrawal guard's whole
+    state. If that state is too large, its flap histories are dropped. If it is still too large, its
+    address counts per load balancer are replaced by their total.
+    """
+    plain = without_new_fields(changes)
+    record = plain[0]
+    if len(plain) > 1 or not isinstance(record, RecordDecisions) or _fits_in_entry(record):
+        yield plain
+        return
+    guard = record.guard
+    if not _fits_in_entry(guard, leaves=_RESERVED_BYTES):
+        guard = replace(guard, flaps={})
+    if guard.window and not _fits_in_entry(guard, leaves=_RESERVED_BYTES):
+        total = {"": sum(guard.window.base.values())}
+        guard = replace(guard, window=replace(guard.window, base=total))
+    waiting = [dict(record.owned)]
+    while waiting:
+        owned = waiting.pop()
+        one = replace(record, owned=owned, guard=guard)
+        if len(owned) < 2 or _fits_in_entry(one):
+            yield (one,)
+        else:
+            rows = iter(owned.items())
+            waiting += [dict(islice(rows, len(owned) // 2)), dict(rows)]
+
+
+_RESERVED_BYTES = COMMAND_BYTES_MAX // 4
+"""The bytes to leave free for owned records in a Raft command that also contains the withdrawal
+guard's state.
+"""
+
+
+def _fits_in_entry(value: RecordDecisions | GuardMemory, leaves: int = 1024) -> bool:
+    encoded = encode_guard(value) if isinstance(value, GuardMemory) else encode_decisions(value)
+    return len(_encode(encoded)) <= COMMAND_BYTES_MAX - leaves
+
+
+def to_bytes(changes: tuple[ReplicatedChange, ...], *, by: str, wall: float) -> bytes:
+    """Encode changes as a command from the process with nonce ``by``, at wall time ``wall``.
+
+    Raises `StoreError` if the command would not decode to the same changes.
+    """
+    try:
+        sent = map(_encode_change, changes)
+        listed = [(_NAMES[type(one)], msgspec.Raw(_encode(one))) for one in sent]
+        data = _encode(_Command(by, wall, listed))
+        if from_bytes(data)[2] != changes:
+            raise StoreError(
+                "The change was not saved because of an internal encoding error; please "
+                "report this bug."
+            )
+    except (InvalidValue, msgspec.MsgspecError, TypeError, ValueError, OverflowError) as e:
+        raise StoreError(f"The change cannot be replicated: {e}.") from e
+    return data
+
+
+def split_command(data: bytes, *, by: str, wall: float) -> tuple[bytes, ...]:
+    """Split an encoded command into `CommandPart` commands if it is too large for one entry."""
+    if len(data) <= PART_BYTES_MAX:
+        return (data,)
+    pieces = [data[at : at + PART_BYTES_MAX] for at in range(0, len(data), PART_BYTES_MAX)]
+    parts = (CommandPart(number, len(pieces), piece) for number, piece in enumerate(pieces, 1))
+    return tuple(_encode(_Command(by, wall, [("part", msgspec.Raw(_encode(p)))])) for p in parts)
+
+
+def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
+    """Decode a command into (proposer's nonce, wall time, changes). Raises `InvalidValue`."""
+    try:
+        command = _command(data)
+        sent = [_decoders[name](bytes(raw)) for name, raw in command.changes]
+        changes = tuple(one for change in sent for one in _decode_change(change))
+    except (msgspec.MsgspecError, ValueError, KeyError, RecursionError) as e:
+        raise InvalidValue(f"invalid command (supported version: {COMMAND_VERSION}): {e}") from e
+    return command.by, command.wall, changes
+
+
+class ReplicatedStateMachine:
+    """The replicated state machine (`core.StateMachine`), which holds the `StoredState`."""
+
+    def __init__(self) -> None:
+        self.state = StoredState()
+        # The zones whose ownership markers have held a token of this cluster.
+        self.marked: frozenset[str] = frozenset()
+        # The highest command version that the cluster has ever used. All members supported that
+        # version at the time, and members added later must support it too.
+        self.language = 1
+        # Incremented on every change of the state.
+        self.version = 0
+        # The nonce of the process that proposed the latest change; "" after loading a snapshot.
+        self.by = ""
+        # Incremented on every change of the withdrawal guard's state.
+        self.composed = 0
+        # The proposer's wall clock time at the latest change of the guard's state.
+        self.composed_wall = 0.0
+        # The ages in the withdrawal guard's state are all measured at one reference time, which
+        # lies this many seconds before ``composed_wall`` (see `state_diff`).
+        self.anchor_age_s = 0.0
+        self._parts: tuple[CommandPart, ...] = ()
+
+    def apply(self, index: int, data: bytes) -> StoredState:
+        """Apply a command atomically, and return the new state.
+
+        If another command interrupts a split one, the proposer lost its leadership, and the parts
+        received so far are dropped.
+        """
+        before, self._parts = self._parts, ()
+        by, wall, changes = from_bytes(data)
+        if len(changes) == 1 and isinstance(part := changes[0], CommandPart):
+            self.language = max(self.language, version_needed(changes))
+            parts = (*before, part) if part.number > 1 else (part,)
+            if part.number != len(parts) or part.count != parts[0].count:
+                raise InvalidValue(
+                    "a large change was split over several Raft log entries, and its earlier "
+                    "parts are missing"
+                )
+            if part.number < part.count:
+                self._parts = parts
+                return self.state
+            by, wall, changes = from_bytes(b"".join(one.data for one in parts))
+        state, marked, decided = self.state, self.marked, False
+        anchor_age_s = self.anchor_age_s
+        for change in changes:
+            if isinstance(change, RecordMarkers):
+                marked |= frozenset(change.zones)
+            elif isinstance(change, CommandPart):
+                raise InvalidValue(
+                    "invalid Raft log entry: it contains both a fragment of a large change "
+                    "and other changes"
+                )
+            elif isinstance(change, DecisionStep):
+                if change.since_wall != self.composed_wall:
+                    raise InvalidValue(
+                        "the change was computed from an outdated version of the replicated state"
+                    )
+                state = replace(state, checkpoint=change.apply(state.checkpoint))
+                decided, anchor_age_s = True, change.anchor_age_s
+            else:
+                state = state.apply(change)
+                if isinstance(change, RecordDecisions):
+                    decided, anchor_age_s = True, 0.0
+        self.state, self.marked = state, marked
+        self.language = max(self.language, version_needed(changes))
+        self.version += 1
+        self.by = by
+        if decided:
+            self.composed += 1
+            self.composed_wall, self.anchor_age_s = wall, anchor_age_s
+        return state
+
+    def as_diff(self, record: RecordDecisions) -> DecisionStep:
+        """Return ``record`` as a diff against the current state. Requires `DELTA_SINCE`."""
+        return diff_decisions(record, self.state.checkpoint.guard, since_wall=self.composed_wall)
+
+    def save(self) -> Callable[[], bytes]:
+        # These values are immutable, so another thread can safely encode them.
+        saved = SavedState(self.state, guard_wall=self.composed_wall)
+        marked, language = self.marked, self.language
+        # Older releases cannot read a snapshot with these two newer fields, so omit them until the
+        # cluster has used a command version above 2.
+        new = (self._parts, self.anchor_age_s) if language > 2 else ()
+        return lambda: _encode((state_codec.to_bytes(saved), sorted(marked), language, *new))
+
+    def load(self, state: bytes) -> None:
+        """Replace the state with that of a snapshot. Raises `StoreError` if it is unreadable."""
+        try:
+            snapshot = _snapshot(state)
+        except (msgspec.MsgspecError, ValueError, RecursionError) as e:
+            raise StoreError(f"The snapshot of the replicated state cannot be read: {e}.") from e
+        saved = state_codec.from_bytes(snapshot.saved, "The snapshot of the replicated state")
+        self.state, self.marked = saved.state, frozenset(snapshot.marked)
+        self.language, self._parts = snapshot.language, snapshot.parts
+        self.version += 1
+        self.by = ""
+        self.composed += 1
+        self.composed_wall, self.anchor_age_s = saved.guard_wall, snapshot.anchor_age_s
+
+
+class RaftStateStore:
+    """Implements `dnslb.ports.StateStore`: the leader proposes changes, and all members apply them.
+
+    Call `after_event` after each event of the node. Another member's change is then published in
+    the same turn of the event loop in which it was applied, and so before any lease that depends on
+    it. ``nonce`` identifies this process.
+    """
+
+    def __init__(
+        self, node: RaftNode, machine: ReplicatedStateMachine, clock: Clock, nonce: str
+    ) -> None:
+        self._node = node
+        self._machine = machine
+        self._clock = clock
+        self._nonce = nonce
+        self._publish: PublishState | None = None
+        self._seen_version = 0
+        self._lost_track = False
+        self._composed = 0
+        self._composed_boot = 0.0
+        self._start_wall = clock.now().wall
+        self._update_guard_age()
+
+    # ---------------------------------------------------------------------------- the guard's age
+
+    def _update_guard_age(self) -> None:
+        """If the withdrawal guard's stored state has changed, compute when that state was saved.
+
+        For a state saved before this process started, the wall clock gives its age. A state saved
+        later is taken to be new, because the leader's clock may differ from ours.
+        """
+        machine = self._machine
+        if machine.composed == self._composed:
+            return
+        self._composed = machine.composed
+        now = self._clock.now()
+        age_s = 0.0
+        if 0 < machine.composed_wall < self._start_wall:
+            age_s = now.wall - machine.composed_wall
+        self._composed_boot = now.boot - age_s - machine.anchor_age_s
+
+    @property
+    def _guard_age_s(self) -> float:
+        return max(0.0, self._clock.now().boot - self._composed_boot) if self._composed else 0.0
+
+    # -------------------------------------------------------------------------------- publishing
+
+    def after_event(self) -> None:
+        """Pass the replicated state to the daemon if it has changed.
+
+        A change that this process proposed is skipped, because the `propose` call returns the new
+        state.
+        """
+        self._update_guard_age()
+        machine = self._machine
+        if machine.version == self._seen_version or self._publish is None:
+            return
+        self._seen_version = machine.version
+        if machine.by != self._nonce or self._lost_track:
+            self._publish(machine.state, self._guard_age_s)
+
+    async def run(self, publish_state: PublishState) -> None:
+        self._publish = publish_state
+        self._seen_version = self._machine.version
+        publish_state(self._machine.state, self._guard_age_s)
+        await trio.sleep_forever()
+
+    # --------------------------------------------------------------------------------- proposing
+
+    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
+        state = (await self.replicate(changes)).result
+        assert isinstance(state, StoredState)
+        for change in changes:
+            if isinstance(change, RecordDecisions):
+                # In the replicated state, the withdrawal guard's ages are measured at an earlier
+                # reference time. The caller needs current ages, so return the guard state that it
+                # proposed.
+                checkpoint = replace(state.checkpoint, guard=change.guard)
+                state = replace(state, checkpoint=checkpoint)
+        return state
+
+    async def replicate(self, changes: tuple[ReplicatedChange, ...]) -> ProposalResult:
+        """Replicate changes through the log, and return once this member has applied them.
+
+        Raises `StoreError` on failure. A decision may then be partly recorded, which is harmless
+        (see `state_diff`).
+        """
+        teaches = any(
+            isinstance(one, RecordAutoChecks) and any(one.ways.values()) for one in changes
+        )
+        if teaches and (older := self._node.members_older_than(PLAIN_ADDRESSES_SINCE)):
+            raise StoreError(
+                "Auto-detected checks cannot be saved, because the dnslb version on "
+                f"{', '.join(older)} is too old to support them: upgrade dnslb there."
+            )
+        wall = self._clock.now().wall
+        for step in self._to_commands(changes, wall):
+            finished = await self._commit_command(step, wall)
+        return finished
+
+    def _to_commands(
+        self, changes: tuple[ReplicatedChange, ...], wall: float
+    ) -> Iterable[tuple[ReplicatedChange, ...]]:
+        """Convert the changes into a sequence of commands that all members support."""
+        machine = self._machine
+        if not self._node.is_version_supported(DELTA_SINCE, machine.language):
+            return commands_for_older_members(changes)
+        if len(changes) == 1 and isinstance(changes[0], RecordDecisions):
+            return ((step,) for step in machine.as_diff(changes[0]).split(wall))
+        return (changes,)
+
+    async def _commit_command(
+        self, changes: tuple[ReplicatedChange, ...], wall: float
+    ) -> ProposalResult:
+        if not self._node.member.ready:
+            raise StoreError("This member is not the leader, so nothing was changed.")
+        due = self._machine.state.operator.revision + 1
+        if any(isinstance(one, CommandRecord) and one.revision != due for one in changes):
+            # The command was validated in an earlier term, and another leader has run since.
+            raise StoreError("The leader changed in the meantime, so nothing was changed.")
+        by, spoken = self._nonce, max(self._machine.language, KNOWN_TO_ALL)
+        parts: tuple[bytes, ...] = (to_bytes(changes, by=by, wall=wall),)
+        version = version_needed(changes)
+        if self._node.is_version_supported(DELTA_SINCE, spoken):
+            parts = split_command(parts[0], by=by, wall=wall)
+            version = version if len(parts) == 1 else DELTA_SINCE
+        try:
+            finished = await await_outcome(
+                self._node, lambda: self._node.propose(*parts, version=version, spoken=spoken)
+            )
+        except CommandRefused as error:
+            raise StoreError(f"Nothing was changed: {error}") from error
+        if finished is None:
+            self._lost_track = True
+            raise StoreUncertain(
+                "Leadership was lost before the change was committed: it may or may not have "
+                "been applied."
+            )
+        if finished.outcome == "replaced":
+            raise StoreError(
+                "The change was not applied: a new leader took over before a quorum had "
+                "confirmed it."
+            )
+        if finished.outcome == "unknown":
+            raise StoreUncertain(
+                "The change may or may not have been applied: check before you retry."
+            )
+        if isinstance(finished.result, Exception):
+            raise StoreError(f"Nothing was changed: {finished.result}") from finished.result
+        return finished

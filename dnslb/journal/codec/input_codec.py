@@ -1,0 +1,637 @@
+"""Encodes the controller's input events as journal lines, and decodes them again.
+
+The encoding is incremental: both directions remember earlier lines, so that unchanged data is not
+repeated. A provider's private data (``basis``) is omitted, because no decision depends on it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import math
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import fields, replace
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
+
+import msgspec
+
+from dnslb.compat.reasons import decode_reason, encode_reason
+from dnslb.decide.events_and_actions import (
+    CommandReceived,
+    CommitFailed,
+    Committed,
+    DeadlineReached as WokeEvent,
+    EndpointsDiscovered,
+    Event,
+    LeaseChanged,
+    LoopStalled,
+    MarkerClaimEnded,
+    MarkerRead,
+    MemberConfigsCompared,
+    PublicationChecked,
+    ReportArrived,
+    SettingsChanged,
+    StateLoaded,
+    WriteEnded,
+    ZoneLookupEnded,
+    ZoneRead,
+    ZoneResult,
+    ZoneResultBatch,
+    ZonesPossiblyChanged,
+)
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from dnslb.journal.codec.line_format import (
+    AnyLine,
+    EventBatchLine,
+    GenericEventLine,
+    JournalLine,
+    MonitorListLine,
+    ReportLine,
+    SettingsLine,
+    StoredStateLine,
+    UnreadableLine,
+    WakeupLine,
+)
+from dnslb.journal.codec.redaction import redact_monitors, redact_settings
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.current_time import Now
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import (
+    ConfirmedRRset,
+    ExpectedRRset,
+    Failure,
+    Plan,
+    ReadOutcome,
+    RecordAttributes,
+    RRset,
+    RRsetKey,
+    ServerLag,
+    VerificationReport,
+    WriteOutcome,
+    WriteReceipt,
+    ZoneReading,
+)
+from dnslb.model.dns.wildcards import Wildcard
+from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import ConfigDigests, StoredState
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
+
+# Keep this logger name, although it differs from the module path: JSON logs show it.
+log = logging.getLogger("dnslb.journal.inputs")
+
+_TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
+_FROM_LETTERS = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
+_DIFFERENT = re.compile(rb"[^\0]")
+_CHANGED_SHARE_MAX = 0.1
+_LISTS_MAX = 200
+
+T = TypeVar("T")
+Rows = list[tuple[str, str, int, tuple[str, ...]]]
+
+
+class _StoredZoneRead(msgspec.Struct, omit_defaults=True):
+    """The stored form of a zone read's result."""
+
+    zone: str
+    names: list[str] = []
+    rrsets: Rows = []
+    cnames: dict[str, str] = {}
+    hidden: list[str] = []
+    shows_marker: bool = False
+    marker: FencingToken | None = None
+    serial_fell: bool = False
+    failure: Failure | None = None
+    blockers: list[tuple[Blocker, list[RRsetKey]]] = []
+    proxied: list[str] = []
+    wildcards: dict[str, Wildcard] = {}
+    calls: int = 1
+    needs_test_write: bool = False
+    is_proxy_paused: bool = False
+    attributes: list[tuple[RRsetKey, RecordAttributes]] = []
+
+
+class _StoredWriteResult(msgspec.Struct, omit_defaults=True):
+    """The stored form of a write's result."""
+
+    zone: str
+    plan: str
+    """The id of the plan that was written."""
+    took_s: float
+    rrsets: Rows = []
+    notices: tuple[str, ...] = ()
+    failure: Failure | None = None
+    proxied: list[str] = []
+    attributes: list[tuple[RRsetKey, RecordAttributes]] = []
+
+
+class _StoredPropagation(msgspec.Struct, omit_defaults=True):
+    key: RRsetKey
+    plan: str | None
+    applied_mono: float
+    applied_wall: float
+    took_s: float
+    rrsets: Rows = []
+
+
+class _StoredPropagationCheck(msgspec.Struct, omit_defaults=True):
+    """The stored form of a propagation check's result."""
+
+    zone: str
+    seen: list[_StoredPropagation] = []
+    lagging: tuple[ServerLag, ...] = ()
+    unverified: str | None = None
+    unasked: tuple[str, ...] = ()
+    answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
+    silent: bool = False
+    not_serving: tuple[str, ...] = ()
+
+
+_PLAIN: Mapping[str, type[Any]] = {
+    "answered": ZoneLookupEnded,
+    "command": CommandReceived,
+    "commit-failed": CommitFailed,
+    "compared": MemberConfigsCompared,
+    "fence": MarkerClaimEnded,
+    "found": EndpointsDiscovered,
+    "lease": LeaseChanged,
+    "marker": MarkerRead,
+    "stalled": LoopStalled,
+    "touched": ZonesPossiblyChanged,
+}
+"""The event classes that are stored without conversion, by their name in the journal."""
+_NAMES = {kind: name for name, kind in _PLAIN.items()}
+
+FindPlan = Callable[[str, str], Plan]
+"""Looks up one of the controller's plans by zone and plan id."""
+
+
+def _rows(rrsets: tuple[RRset, ...]) -> Rows:
+    return [(*r.key, r.ttl, r.values) for r in rrsets]
+
+
+def _rrsets(rows: Rows) -> tuple[RRset, ...]:
+    return tuple(RRset(RRsetKey(name, rtype), ttl, values) for name, rtype, ttl, values in rows)
+
+
+def _grouped(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[RRsetKey]]]:
+    """Group RRsets by the problem that blocks their failover, since thousands may have the same
+    problem.
+    """
+    groups: dict[Blocker, list[RRsetKey]] = {}
+    for key in sorted(blockers):
+        groups.setdefault(blockers[key], []).append(key)
+    return list(groups.items())
+
+
+def _plain(failure: Failure) -> Failure:
+    """Return a failure without the fields of a subclass, which are not journaled."""
+    return Failure(*(getattr(failure, one.name) for one in fields(Failure)))
+
+
+def _encode_event(event: Event) -> tuple[str, object]:
+    match event:
+        case ZoneRead(ReadOutcome(zone, Failure() as failure)):
+            return "read", _StoredZoneRead(zone, failure=_plain(failure))
+        case ZoneRead(ReadOutcome(zone, ZoneReading() as reading)):
+            return "read", _StoredZoneRead(
+                zone,
+                sorted(reading.names),
+                _rows(tuple(reading.rrsets.values())),
+                dict(reading.cnames),
+                sorted(reading.hidden),
+                reading.shows_marker,
+                reading.marker,
+                reading.serial_fell,
+                blockers=_grouped(reading.blockers),
+                proxied=sorted(reading.proxied),
+                is_proxy_paused=reading.is_proxy_paused,
+                wildcards=dict(reading.wildcards),
+                calls=reading.calls,
+                needs_test_write=reading.needs_test_write,
+                attributes=list(reading.attributes.items()),
+            )
+        case WriteEnded(WriteOutcome(plan, Failure() as failure, took_s)):
+            return "written", _StoredWriteResult(
+                plan.zone, plan.id, took_s, failure=_plain(failure)
+            )
+        case WriteEnded(WriteOutcome(plan, WriteReceipt() as receipt, took_s)):
+            return "written", _StoredWriteResult(
+                plan.zone,
+                plan.id,
+                took_s,
+                _rows(receipt.rrsets),
+                receipt.notices,
+                proxied=sorted(receipt.proxied),
+                attributes=list(receipt.attributes.items()),
+            )
+        case PublicationChecked(sighting):
+            seen = [
+                _StoredPropagation(
+                    e.key,
+                    e.plan_id,
+                    e.applied_mono,
+                    e.applied_wall,
+                    took_s,
+                    _rows((e.rrset,)) if e.rrset else [],
+                )
+                for e, took_s in sighting.seen
+            ]
+            return "sighted", _StoredPropagationCheck(
+                sighting.zone,
+                seen,
+                sighting.lagging,
+                sighting.unverified,
+                sighting.unasked,
+                sighting.answered,
+                sighting.silent,
+                sighting.not_serving,
+            )
+        case LeaseChanged(Lease() as lease):
+            # The controller does not use the lease's expiry, and JSON cannot encode infinity.
+            return "lease", LeaseChanged(replace(lease, good_until_boot=0.0))
+        case _:
+            return _NAMES[type(event)], event
+
+
+def _decode_event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneResult | Event:
+    if name == "read":
+        read = msgspec.json.decode(raw, type=_StoredZoneRead)
+        if read.failure is not None:
+            return ZoneRead(ReadOutcome(read.zone, read.failure))
+        reading = ZoneReading(
+            read.zone,
+            frozenset(read.names),
+            {one.key: one for one in _rrsets(read.rrsets)},
+            read.cnames,
+            hidden=frozenset(read.hidden),
+            proxied=frozenset(read.proxied),
+            is_proxy_paused=read.is_proxy_paused,
+            shows_marker=read.shows_marker,
+            marker=read.marker,
+            serial_fell=read.serial_fell,
+            blockers={key: blocker for blocker, keys in read.blockers for key in keys},
+            wildcards=read.wildcards,
+            calls=read.calls,
+            needs_test_write=read.needs_test_write,
+            attributes=dict(read.attributes),
+        )
+        return ZoneRead(ReadOutcome(read.zone, reading))
+    if name == "written":
+        written = msgspec.json.decode(raw, type=_StoredWriteResult)
+        result = written.failure or WriteReceipt(
+            _rrsets(written.rrsets),
+            notices=written.notices,
+            proxied=frozenset(written.proxied),
+            attributes=dict(written.attributes),
+        )
+        plan = find_plan(written.zone, written.plan)
+        return WriteEnded(WriteOutcome(plan, result, written.took_s))
+    if name == "sighted":
+        sighted = msgspec.json.decode(raw, type=_StoredPropagationCheck)
+        seen = tuple(
+            ConfirmedRRset(
+                ExpectedRRset(
+                    one.key,
+                    next(iter(_rrsets(one.rrsets)), None),
+                    one.plan,
+                    one.applied_mono,
+                    one.applied_wall,
+                ),
+                one.took_s,
+            )
+            for one in sighted.seen
+        )
+        return PublicationChecked(
+            VerificationReport(
+                sighted.zone,
+                seen,
+                sighted.lagging,
+                sighted.unverified,
+                sighted.unasked,
+                sighted.answered,
+                sighted.silent,
+                sighted.not_serving,
+            )
+        )
+    if (kind := _PLAIN.get(name)) is None:
+        raise UnreadableLine(
+            f"the journal contains an event of type {name!r}, which this dnslb version does "
+            "not support"
+        )
+    event: Event = msgspec.json.decode(raw, type=kind)
+    if isinstance(event, LeaseChanged) and event.lease is not None:
+        return LeaseChanged(replace(event.lease, good_until_boot=math.inf))
+    return event
+
+
+def _raw(value: object) -> msgspec.Raw:
+    return msgspec.Raw(msgspec.json.encode(value))
+
+
+_in_use: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
+
+
+def _decode_cached(raw: msgspec.Raw, kind: type[T]) -> T:
+    """Decode a value, reusing an identical one still in memory; every file repeats the
+    configuration.
+    """
+    digest = hashlib.blake2b(memoryview(raw)).digest()
+    value: T | None = _in_use.get(digest)
+    if value is None:
+        value = _in_use[digest] = msgspec.json.decode(raw, type=kind)
+    return value
+
+
+class _Digest(msgspec.Struct):
+    digest: object = ""
+
+
+def is_cluster_settings(settings: msgspec.Raw) -> bool:
+    """Return whether encoded settings belong to a cluster member, without decoding all of them."""
+    try:
+        return bool(msgspec.json.decode(settings, type=_Digest).digest)
+    except msgspec.ValidationError as error:
+        log.debug("invalid settings in the journal: %s", error)
+        return False
+
+
+class EventWriter:
+    """Encodes a sequence of controller events as journal lines."""
+
+    def __init__(self) -> None:
+        self._lists: list[MonitorList] = []
+        self._reports: dict[str, Report] = {}
+        self._state = StoredState()
+        self._has_active_config = False
+        self._newest: dict[str, tuple[Event, Now]] = {}
+
+    def current_state_events(self) -> Iterator[tuple[Event, Now]]:
+        """Yield the events that describe the current state, for repeating at the start of a new
+        file.
+
+        These are the latest settings, lease, member comparison, stored state and agent reports, and
+        any name server responses that differ from what was written.
+        """
+        yield from self._newest.values()
+
+    def remember(self, event: Event, now: Now) -> None:
+        """Remember an event for `current_state_events` without encoding it."""
+        match event:
+            case SettingsChanged():
+                self._newest["settings"] = event, now
+            case LeaseChanged(lease):
+                self._newest["lease"] = event, now
+                if lease is None:
+                    self._forget_propagation_results()
+            case MemberConfigsCompared():
+                self._newest["members"] = event, now
+            case StateLoaded():
+                self._newest["state"] = event, now
+            case Committed(_, state):
+                self._newest["state"] = StateLoaded(state, self._guard_age_s(state, now)), now
+            case ReportArrived(report):
+                self._newest[f"report {report.agent}"] = event, now
+            case PublicationChecked(sighting):
+                self._newest.pop(f"sighted {sighting.zone}", None)
+                if sighting.answered:
+                    self._newest[f"sighted {sighting.zone}"] = event, now
+            case ZoneResultBatch(answers):
+                for answer in answers:
+                    if isinstance(answer, PublicationChecked):
+                        self.remember(answer, now)
+
+    def _forget_propagation_results(self) -> None:
+        for known in [one for one in self._newest if one.startswith("sighted ")]:
+            del self._newest[known]
+
+    def _guard_age_s(self, state: StoredState, now: Now) -> float:
+        """Return the seconds since the withdrawal guard's part of ``state`` was last updated.
+
+        A commit that only stores an operator's command leaves that part unchanged, and does not
+        reset the age.
+        """
+        match self._newest.get("state"):
+            case (StateLoaded(before, age_s), then) if before.checkpoint.guard is (
+                state.checkpoint.guard
+            ):
+                return age_s + now.mono - then.mono
+        return 0.0
+
+    def lines(self, event: Event, now: Now) -> Iterator[JournalLine]:
+        """Yield the journal lines for an event, and remember it for `current_state_events`."""
+        self.remember(event, now)
+        match event:
+            case WokeEvent():
+                yield WakeupLine(now)
+            case ReportArrived(report):
+                yield from self._report(report, now)
+            case SettingsChanged(settings):
+                yield SettingsLine(now, _raw(redact_settings(settings)))
+            case StateLoaded(state, guard_age_s):
+                yield self._stored(state, now, guard_age_s=guard_age_s)
+            case Committed(ticket, state):
+                yield self._stored(state, now, ticket=ticket)
+            case ZoneResultBatch(answers):
+                told = [_encode_event(answer) for answer in answers]
+                yield EventBatchLine(now, [(name, _raw(value)) for name, value in told])
+            case _:
+                name, value = _encode_event(event)
+                yield GenericEventLine(now, name, _raw(value))
+
+    def _report(self, report: Report, now: Now) -> Iterator[JournalLine]:
+        number = next((i for i, one in enumerate(self._lists) if one is report.monitors), None)
+        if number is None:
+            if len(self._lists) >= _LISTS_MAX:
+                self._lists, self._reports = [], {}
+            number = len(self._lists)
+            self._lists.append(report.monitors)
+            yield MonitorListLine(number, _raw(redact_monitors(report.monitors)))
+        last = self._reports.get(report.agent)
+        self._reports[report.agent] = report
+        votes, turned, known = "", dict[int, str](), dict[int, Reason]()
+        if last is None or last.monitors is not report.monitors:
+            votes = _letters(report.votes)
+        else:
+            known = dict(last.reasons)
+            turned = {
+                i: _letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(last, report)
+            }
+            if len(turned) > _CHANGED_SHARE_MAX * len(report.votes):
+                votes, turned = _letters(report.votes), {}
+        messages: dict[int, str] = {}
+        if known != report.reasons:
+            messages = {
+                i: encode_reason(one) for i, one in report.reasons.items() if known.get(i) != one
+            }
+            messages.update(dict.fromkeys(known.keys() - report.reasons.keys(), ""))
+        yield ReportLine(
+            now,
+            report.agent,
+            number,
+            (report.arrived_mono, report.arrived_wall),
+            votes,
+            turned,
+            messages,
+            report.complete,
+            report.age_s,
+            report.sent_wall,
+            report.stored,
+            report.via,
+            dict(report.expiring),
+            report.cut_off,
+        )
+
+    def _stored(
+        self, state: StoredState, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
+    ) -> StoredStateLine:
+        before, after = self._state.checkpoint, state.checkpoint
+        history = self._state.operator.history
+        self._state = state
+        # Write only the commands that are new; `EventReader` adds them to the history that it has.
+        commands = state.operator.history
+        if history and history[-1] in commands:
+            commands = commands[commands.index(history[-1]) + 1 :]
+        state = replace(state, operator=replace(state.operator, history=commands))
+        known = before.owned
+        owned = {k: one for k, one in after.owned.items() if known.get(k) is not one}
+        gone = [] if known is after.owned else sorted(known.keys() - after.owned.keys())
+        news = replace(after, owned=owned)
+        if same := self._has_active_config and after.precedent is before.precedent:
+            news = replace(news, precedent=ConfigDigests())
+        self._has_active_config = True
+        raw = msgspec.Raw(
+            to_bytes(SavedState(replace(state, checkpoint=news)), was_stored=True).strip()
+        )
+        return StoredStateLine(now, raw, gone, not same, ticket, guard_age_s)
+
+
+class EventReader:
+    """Decodes journal lines into controller events.
+
+    ``find_plan`` supplies the plan that each write result refers to.
+    """
+
+    def __init__(self, find_plan: FindPlan) -> None:
+        self._find_plan = find_plan
+        self._lists: dict[int, MonitorList] = {}
+        self._reports: dict[str, tuple[int, Report]] = {}
+        self._settings = Settings()
+        self.state = StoredState()
+
+    def try_decode(self, line: AnyLine) -> Event | None:
+        """Decode a line like `decode`, but return None instead of raising `UnreadableLine`."""
+        try:
+            return self.decode(line)
+        except UnreadableLine as error:
+            log.debug("%s", error)
+            return None
+
+    def decode(self, line: AnyLine) -> Event | None:
+        """Decode a line into an event, or return None if it does not represent one.
+
+        Raises `UnreadableLine` if the line is invalid or depends on a missing earlier line.
+        """
+        try:
+            return self._event(line)
+        except (msgspec.MsgspecError, ValueError, LookupError) as error:
+            raise UnreadableLine(f"invalid journal line: {error}") from error
+
+    def _event(self, line: AnyLine) -> Event | None:
+        match line:
+            case WakeupLine():
+                return WokeEvent()
+            case MonitorListLine(number, monitors):
+                # Reuse the settings' monitor list if it is equal, because the controller compares
+                # identical objects much faster.
+                own = self._settings.monitors
+                is_own = monitors == _raw(own)
+                self._lists[number] = own if is_own else _decode_cached(monitors, MonitorList)
+            case ReportLine():
+                return ReportArrived(self._report(line))
+            case SettingsLine(settings=settings):
+                self._settings = _decode_cached(settings, Settings)
+                return SettingsChanged(self._settings)
+            case StoredStateLine():
+                self._store(line)
+                if line.ticket is None:
+                    return StateLoaded(self.state, line.guard_age_s)
+                return Committed(line.ticket, self.state)
+            case GenericEventLine(name=name, value=value):
+                return _decode_event(name, value, self._find_plan)
+            case EventBatchLine(events=events):
+                answers = [_decode_event(name, value, self._find_plan) for name, value in events]
+                return ZoneResultBatch(tuple(answers))  # type: ignore[arg-type]
+        return None
+
+    def _report(self, line: ReportLine) -> Report:
+        monitors = self._lists[line.monitors]
+        number, last = self._reports.get(line.agent, (None, None))
+        votes = b""
+        reasons: Mapping[int, Reason] = {}
+        if last is not None and number == line.monitors:
+            votes, reasons = last.votes, last.reasons
+        elif len(line.votes) != len(monitors):
+            raise UnreadableLine(
+                f"this journal line depends on an earlier report from agent {line.agent}, which is "
+                "missing"
+            )
+        if line.votes:
+            votes = _votes(line.votes)
+        if line.turned:
+            changed = bytearray(votes)
+            for index, letter in line.turned.items():
+                changed[index : index + 1] = _votes(letter)
+            votes = bytes(changed)
+        if line.messages:
+            news = {i: decode_reason(text) if text else None for i, text in line.messages.items()}
+            reasons = {i: one for i, one in {**reasons, **news}.items() if one is not None}
+        report = Report(
+            line.agent,
+            monitors,
+            votes,
+            *line.arrived,
+            reasons,
+            line.complete,
+            line.age_s,
+            line.sent_wall,
+            line.stored,
+            line.via,
+            line.expiring,
+            line.cut_off,
+        )
+        self._reports[line.agent] = line.monitors, report
+        return report
+
+    def _store(self, line: StoredStateLine) -> None:
+        state = from_bytes(bytes(line.state), "a line of the journal").state
+        before, news = self.state.checkpoint, state.checkpoint
+        owned = dict(before.owned)
+        for key in (*line.gone, *news.owned):
+            owned.pop(key, None)
+        owned.update(news.owned)
+        precedent = news.precedent if line.in_force else before.precedent
+        checkpoint = replace(news, owned=owned, precedent=precedent)
+        operator = replace(state.operator, history=self.state.operator.history)
+        for record in state.operator.history:
+            operator = record.apply(operator)
+        self.state = replace(state, operator=operator, checkpoint=checkpoint)
+
+
+def _changed_vote_indexes(before: Report, after: Report) -> Iterator[int]:
+    """Yield the indexes of the votes that differ. XOR keeps this fast for thousands of votes."""
+    if before.votes != after.votes:
+        both = int.from_bytes(before.votes, "big") ^ int.from_bytes(after.votes, "big")
+        for found in _DIFFERENT.finditer(both.to_bytes(len(after.votes), "big")):
+            yield found.start()
+
+
+def _letters(votes: bytes) -> str:
+    return votes.translate(_TO_LETTERS).decode("ascii")
+
+
+def _votes(letters: str) -> bytes:
+    return letters.encode("ascii").translate(_FROM_LETTERS)

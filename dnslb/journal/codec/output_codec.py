@@ -1,0 +1,142 @@
+"""Encodes the controller's decisions and status as journal lines.
+
+Only what changed since the previous step is written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from dnslb.compat.address_override_encoding import encode_override
+from dnslb.decide.events_and_actions import Action, ApplyPlan, Log, PublishStatus
+from dnslb.journal.codec.line_format import (
+    AgentsLine,
+    AgentStatusEntry,
+    AlertLine,
+    AlertListLine,
+    DnsChangeLine,
+    EndpointLine,
+    JournalLine,
+    LoadBalancerLine,
+    LoadBalancerRemovedLine,
+    LogEntryLine,
+    PlanSubmittedLine,
+)
+from dnslb.model.views.status import (
+    AgentView,
+    ChangeView,
+    LoadBalancerView,
+    LogEntry,
+    Status,
+    StatusAlert,
+    changed_views,
+)
+
+OPEN = ("pending", "held", "applying")
+
+
+def encode_log_entry(entry: LogEntry, *, controller: bool) -> LogEntryLine:
+    return LogEntryLine(entry.at_wall, entry.kind, entry.message, dict(entry.fields), controller)
+
+
+class OutputWriter:
+    """Encodes the actions of consecutive controller steps as journal lines."""
+
+    def __init__(self) -> None:
+        self._views: Mapping[str, LoadBalancerView] = {}
+        self._rows: dict[str, dict[str, EndpointLine]] = {}
+        self._changes: tuple[ChangeView, ...] = ()
+        self._written_changes: dict[str, ChangeView] = {}
+        self._agents: list[AgentStatusEntry] = []
+        self._alerts: tuple[StatusAlert, ...] = ()
+        self._gate: str | None = None
+
+    def lines(self, actions: Iterable[Action]) -> Iterator[JournalLine]:
+        for action in actions:
+            match action:
+                case Log(entry):
+                    yield encode_log_entry(entry, controller=True)
+                case ApplyPlan(plan):
+                    yield PlanSubmittedLine(plan.zone, plan.id, plan.term)
+                case PublishStatus(status):
+                    yield from self.status(status)
+
+    def status(self, status: Status) -> Iterator[JournalLine]:
+        yield from self._loadbalancers(status.loadbalancers, status.at.wall)
+        if status.changes is not self._changes:
+            self._changes = status.changes
+            yield from self._new_changes(status.changes)
+        agents = [_agent(view) for view in status.agents]
+        if agents != self._agents:
+            self._agents = agents
+            yield AgentsLine(agents)
+        if status.attention is not self._alerts or status.gate != self._gate:
+            self._alerts, self._gate = status.attention, status.gate
+            yield AlertListLine([AlertLine.of(row) for row in status.attention], status.gate)
+
+    def _loadbalancers(
+        self, views: Mapping[str, LoadBalancerView], wall: float
+    ) -> Iterator[JournalLine]:
+        before, self._views = self._views, views
+        if views is before:
+            return
+        changed = changed_views(views, before)
+        stayed = len(views) - sum(view.name not in before for view in changed)
+        for name in before.keys() - views.keys() if stayed < len(before) else ():
+            del self._rows[name]
+            yield LoadBalancerRemovedLine(wall, name)
+        for view in changed:
+            yield self._loadbalancer(view, wall)
+
+    def _loadbalancer(self, view: LoadBalancerView, wall: float) -> LoadBalancerLine:
+        known = self._rows.get(view.name, {})
+        rows = {
+            one.endpoint.id: EndpointLine(
+                one.endpoint.id,
+                *one.verdict,
+                one.counts_as,
+                one.since_wall,
+                one.published,
+                one.flaps,
+                one.reason,
+                one.override and encode_override(one.override),
+            )
+            for one in view.endpoints
+        }
+        self._rows[view.name] = rows
+        return LoadBalancerLine(
+            wall,
+            view.name,
+            view.zone,
+            view.state,
+            view.living,
+            list(view.desired),
+            None if view.published is None else list(view.published),
+            view.rule,
+            view.sentence,
+            view.frozen,
+            view.total,
+            [row for id_, row in rows.items() if known.get(id_) != row],
+            [id_ for id_ in known if id_ not in rows],
+        )
+
+    def _new_changes(self, changes: tuple[ChangeView, ...]) -> Iterator[JournalLine]:
+        """Yield a line for each DNS change that is new, updated or superseded.
+
+        Only the newest entry for a change id is used; older entries with that id are finished.
+        """
+        told: dict[str, ChangeView] = {}
+        for change in reversed(changes):
+            told[change.id] = change
+        for id_, change in self._written_changes.items():
+            if id_ not in told and change.state in OPEN:
+                yield DnsChangeLine(replace(change, state="superseded"))
+        for id_, change in told.items():
+            if self._written_changes.get(id_) != change:
+                yield DnsChangeLine(change)
+        self._written_changes = told
+
+
+def _agent(view: AgentView) -> AgentStatusEntry:
+    return AgentStatusEntry(view.name, view.fresh, view.suspect, view.healthy, view.sentence)

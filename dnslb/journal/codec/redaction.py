@@ -1,0 +1,68 @@
+"""Removes secrets from the configuration before it enters the journal, which may be shared."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dnslb.model.balancers.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.http_options import SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.state.decision_settings import Settings
+
+
+def redact_settings(settings: Settings) -> Settings:
+    """Return the settings without secrets, or the same object if they cannot contain any."""
+    lbs = settings.loadbalancers
+    if not any(
+        _may_have_secrets(one.monitor) for lb in lbs for one in (*lb.endpoints, *lb.configured)
+    ):
+        return settings
+    return replace(settings, loadbalancers=tuple(map(_loadbalancer, lbs)))
+
+
+def redact_monitors(monitors: MonitorList) -> MonitorList:
+    """Return the monitor list without secrets, or the same object if it cannot contain any."""
+    if not any(map(_may_have_secrets, monitors.monitors)):
+        return monitors
+    return replace(monitors, monitors=tuple(map(_monitor, monitors.monitors)))
+
+
+def _may_have_secrets(monitor: Monitor) -> bool:
+    return monitor.http is not None or monitor.password is not None
+
+
+def _loadbalancer(lb: LoadBalancer) -> LoadBalancer:
+    sources = tuple(replace(one, patterns=_endpoints(one.patterns)) for one in lb.sources)
+    visits = AutoCheckSet(
+        _endpoints(lb.visits.servers),
+        _endpoints(lb.visits.checks),
+        _endpoints(lb.visits.asked),
+        lb.visits.unseen,
+        lb.visits.options_path,
+    )
+    return replace(
+        lb,
+        endpoints=_endpoints(lb.endpoints),
+        found=_endpoints(lb.found),
+        sources=sources,
+        visits=visits,
+    )
+
+
+def _endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
+    return tuple(replace(one, monitor=_monitor(one.monitor)) for one in endpoints)
+
+
+def _monitor(monitor: Monitor) -> Monitor:
+    """Blank a monitor's login, header values and CA certificates. Its id does not change."""
+    if monitor.password is not None:
+        # Older releases cannot read a monitor that has a password but no role.
+        source = monitor.password.source
+        return replace(monitor, user=source, password=monitor.role and SourcedValue(source, ""))
+    http = monitor.http
+    if http is None:
+        return monitor
+    headers = tuple((name, SourcedValue(value.source, "")) for name, value in http.headers)
+    ca = None if http.ca is None else SourcedValue(http.ca.source, "")
+    return replace(monitor, http=replace(http, headers=headers, ca=ca))

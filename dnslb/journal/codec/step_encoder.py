@@ -1,0 +1,47 @@
+"""Combines the controller's inputs and outputs into the journal lines of one process."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from dnslb.decide.events_and_actions import Action, Event, PublishStatus
+from dnslb.journal.codec.input_codec import EventWriter
+from dnslb.journal.codec.line_format import JournalLine, SnapshotEndLine
+from dnslb.journal.codec.output_codec import OutputWriter
+from dnslb.model.current_time import Now
+from dnslb.model.views.status import Status
+
+
+class StepEncoder:
+    """Encodes controller steps as journal lines, and the current state for each new file."""
+
+    def __init__(self) -> None:
+        self._inputs = EventWriter()
+        self._outputs = OutputWriter()
+        self._status: Status | None = None
+
+    def skip(self, event: Event, now: Now, actions: Sequence[Action]) -> None:
+        """Track the state after a controller step without producing journal lines for it.
+
+        The state is needed for a later call of `snapshot_lines`.
+        """
+        self._inputs.remember(event, now)
+        for action in actions:
+            if isinstance(action, PublishStatus):
+                self._status = action.status
+
+    def lines(self, event: Event, now: Now, actions: Sequence[Action]) -> Iterator[JournalLine]:
+        self.skip(event, now, actions)
+        yield from self._inputs.lines(event, now)
+        yield from self._outputs.lines(actions)
+
+    def snapshot_lines(self) -> Iterator[JournalLine]:
+        """Yield a snapshot of the current state, so that a new file is readable without earlier
+        ones.
+        """
+        known, self._inputs, self._outputs = self._inputs, EventWriter(), OutputWriter()
+        for event, now in known.current_state_events():
+            yield from self._inputs.lines(event, now)
+        if self._status is not None:
+            yield from self._outputs.status(self._status)
+        yield SnapshotEndLine()

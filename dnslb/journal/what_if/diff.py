@@ -1,0 +1,163 @@
+"""Compares the DNS changes of a what-if simulation with those that were really made."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from dnslb.journal.what_if.simulated_controller import SimulatedChange
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.views.status import ChangeView
+
+SAME_S_MAX = 30.0
+"""Identical changes at most this far apart count as the same change."""
+_Sort = tuple[tuple[str, ...], tuple[str, ...]]
+
+
+class ChangeComparison(NamedTuple):
+    """One change to an RRset, with its time in reality and in the simulation."""
+
+    key: RRsetKey
+    before: tuple[str, ...]
+    after: tuple[str, ...]
+    real_wall: float | None
+    """When the change was really made, or None if it was not."""
+    retold_wall: float | None
+    """When the simulation made the change, or None if it did not."""
+    reason: str
+
+    @property
+    def wall(self) -> float:
+        return self.real_wall or self.retold_wall or 0.0
+
+    @property
+    def later_s(self) -> float | None:
+        """How much later the simulation made the change, or None unless both sides made it."""
+        if self.real_wall is None or self.retold_wall is None:
+            return None
+        return self.retold_wall - self.real_wall
+
+
+def compare(
+    real: Sequence[ChangeView], retold: Sequence[SimulatedChange]
+) -> list[ChangeComparison]:
+    """Match real (applied) changes with simulated ones, and return all of them in time order.
+
+    If several changes are identical, those closest in time are paired.
+    """
+    by_key: dict[RRsetKey, tuple[list[ChangeComparison], list[ChangeComparison]]] = {}
+    for change in real:
+        row = ChangeComparison(
+            change.key, change.before, change.after, change.applied_wall, None, change.reason
+        )
+        by_key.setdefault(row.key, ([], []))[0].append(row)
+    for made in retold:
+        row = _from_simulated(made)
+        by_key.setdefault(row.key, ([], []))[1].append(row)
+    found: list[ChangeComparison] = []
+    for ours, theirs in by_key.values():
+        rows, others = _pair(sorted(ours, key=_wall), sorted(theirs, key=_wall), _before_and_after)
+        rows, others = _match_merged_changes(rows, others)
+        # Pair the remaining changes by the addresses that they add and remove, since the two
+        # configurations may list different addresses.
+        rows, others = _pair(rows, others, _difference)
+        found += rows + others
+    return sorted(found, key=_wall)
+
+
+def _pair(
+    real: list[ChangeComparison],
+    retold: list[ChangeComparison],
+    sort: Callable[[ChangeComparison], _Sort],
+) -> tuple[list[ChangeComparison], list[ChangeComparison]]:
+    """Pair the real and simulated changes of one RRset that have the same ``sort`` key.
+
+    Returns the real changes, updated with their matches, and the unmatched simulated changes.
+    """
+    rows = real.copy()
+    alike: dict[_Sort, list[int]] = {}
+    for index, row in enumerate(rows):
+        alike.setdefault(sort(row), []).append(index)
+    pairs = sorted(
+        (abs(other.wall - rows[index].wall), number, index)
+        for number, other in enumerate(retold)
+        for index in _indexes_near_time(rows, alike.get(sort(other), []), other.wall)
+    )
+    paired: set[int] = set()
+    for _, number, index in pairs:
+        if number not in paired and rows[index].retold_wall is None:
+            same = retold[number]
+            # Use the simulated reason: the real one is unknown if another instance was the leader.
+            rows[index] = rows[index]._replace(retold_wall=same.retold_wall, reason=same.reason)
+            paired.add(number)
+    return rows, [other for number, other in enumerate(retold) if number not in paired]
+
+
+def _match_merged_changes(
+    real: list[ChangeComparison], retold: list[ChangeComparison]
+) -> tuple[list[ChangeComparison], list[ChangeComparison]]:
+    """Match a single change on one side with an equivalent sequence of changes on the other.
+
+    Changes in quick succession are merged into one write if the previous write is slow.
+    """
+    rows = []
+    for row in real:
+        if row.retold_wall is None and (steps := _equivalent_sequence(row, retold)):
+            row = row._replace(retold_wall=steps[-1].retold_wall)  # noqa: PLW2901
+            retold = [other for other in retold if other not in steps]
+        rows.append(row)
+    left = []
+    for other in retold:
+        if steps := _equivalent_sequence(other, [row for row in rows if row.retold_wall is None]):
+            rows = [r._replace(retold_wall=other.wall) if r in steps else r for r in rows]
+        else:
+            left.append(other)
+    return rows, left
+
+
+def _equivalent_sequence(
+    whole: ChangeComparison, parts: Sequence[ChangeComparison]
+) -> list[ChangeComparison]:
+    """Return consecutive ``parts`` whose combined effect equals ``whole``, or an empty list."""
+    steps: list[ChangeComparison] = []
+    at = sorted(whole.before)
+    for part in parts:
+        if abs(part.wall - whole.wall) <= SAME_S_MAX:
+            if sorted(part.before) != at:
+                steps, at = [], sorted(whole.before)
+            if sorted(part.before) == at:
+                steps.append(part)
+                at = sorted(part.after)
+                if at == sorted(whole.after):
+                    return steps
+    return []
+
+
+def _wall(row: ChangeComparison) -> float:
+    return row.wall
+
+
+def _indexes_near_time(
+    rows: Sequence[ChangeComparison], indexes: Sequence[int], wall: float
+) -> Sequence[int]:
+    """Return the time-ordered ``indexes`` whose changes are within `SAME_S_MAX` of ``wall``."""
+    first = bisect_left(indexes, wall - SAME_S_MAX, key=lambda index: rows[index].wall)
+    end = bisect_right(indexes, wall + SAME_S_MAX, key=lambda index: rows[index].wall)
+    return indexes[first:end]
+
+
+def _from_simulated(made: SimulatedChange) -> ChangeComparison:
+    change = made.change
+    before = change.before.values if change.before else ()
+    after = change.after.values if change.after else ()
+    return ChangeComparison(change.key, before, after, None, made.wall, change.reason)
+
+
+def _before_and_after(row: ChangeComparison) -> _Sort:
+    return tuple(sorted(row.before)), tuple(sorted(row.after))
+
+
+def _difference(row: ChangeComparison) -> _Sort:
+    before, after = {*row.before}, {*row.after}
+    return tuple(sorted(before - after)), tuple(sorted(after - before))

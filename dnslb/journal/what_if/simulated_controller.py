@@ -1,0 +1,320 @@
+"""Runs a controller against an in-memory DNS and state store that respond instantly.
+
+The simulation starts from a state reconstructed from the journal, and does no I/O.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import NamedTuple
+
+from dnslb.decide.controller import Controller
+from dnslb.decide.events_and_actions import (
+    Action,
+    ApplyPlan,
+    ClaimMarker,
+    CommandReceived,
+    Commit,
+    Committed,
+    DeadlineReached,
+    Event,
+    FindZones,
+    LeaseChanged,
+    MarkerClaimEnded,
+    MarkerRead,
+    ReadMarker,
+    ReadZone,
+    SettingsChanged,
+    StateLoaded,
+    WriteEnded,
+    ZoneLookupEnded,
+    ZoneRead,
+    ZoneResult,
+    ZoneResultBatch,
+)
+from dnslb.journal.failed_writes import FailedWrites
+from dnslb.journal.reconstruct import ReconstructedState
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import (
+    Change,
+    Plan,
+    ReadOutcome,
+    RRset,
+    RRsetKey,
+    WriteOutcome,
+    WriteReceipt,
+    ZoneReading,
+)
+from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.names import of_closest_zone
+from dnslb.model.operator_commands import Command
+from dnslb.model.state.decision_settings import ProviderSettings, Settings
+from dnslb.model.state.stored_state import OwnedRRset, RecordDecisions, StoredState
+from dnslb.model.views.status import ChangeView, Status
+from dnslb.model.votes.health import Report
+
+_STEPS_MAX = 10_000
+_STEP_S_MIN = 0.001
+
+
+class SimulatedChange(NamedTuple):
+    """A DNS change that the simulation applied at time ``wall``."""
+
+    wall: float
+    change: Change
+
+
+def with_arrival_time(report: Report, now: Now) -> Report:
+    """Return a copy of the report as if it had arrived at ``now``."""
+    return replace(
+        report,
+        arrived_mono=now.mono,
+        arrived_wall=now.wall,
+        age_s=0.0,
+        sent_wall=None,
+        stored=False,
+    )
+
+
+class Simulation:
+    """A controller that runs in simulated time and records the DNS changes that it makes.
+
+    ``settings`` is the configuration to try, or None for the real one. The providers and the owner
+    id always come from the real configuration, and so do the agents if ``settings`` lists none.
+    ``failed`` gives the periods in which writes fail.
+
+    The simulation starts without the lease and takes it (``leads``) as soon as the startup gate
+    opens.
+    """
+
+    def __init__(
+        self,
+        settings: Settings | None,
+        start: ReconstructedState,
+        failed: FailedWrites | None = None,
+    ) -> None:
+        self.made: list[SimulatedChange] = []
+        self._failed_writes = failed or FailedWrites(())
+        self._term = 0
+        self._trial_settings = settings
+        self._real_settings = start.settings
+        self._state = start.state
+        self._guard_wall = start.guard_wall
+        self._zones = {name: zone for name, zone in start.zones.items() if zone is not None}
+        self._known_zones = {zone: zone for zone in self._zones.values()}
+        self._records = dict(_records(start))
+        self._stale_serials: set[str] = set()
+        self.restart(start.now)
+
+    def restart(self, now: Now) -> None:
+        """Simulate a process start.
+
+        The new controller writes only after enough agents have reported.
+        """
+        self.now = now
+        self._controller = Controller()
+        self.leads = False
+        self._configure()
+        self._load()
+
+    def configure(self, real: Settings) -> None:
+        self._real_settings, before = real, self._settings
+        if self._merge_with_real_settings() != before:
+            self._configure()
+
+    def _merge_with_real_settings(self) -> Settings:
+        real = self._real_settings
+        tried = real if self._trial_settings is None else self._trial_settings
+        return replace(
+            tried,
+            providers=tuple(map(_simulated, real.providers)) or (ProviderSettings("simulated"),),
+            owner_id=real.owner_id,
+            agents=tried.agents or real.agents,
+            local_agent=None,
+            # Disable periodic zone reads. The only external edits come from `repeat_external_edit`,
+            # which triggers its own read.
+            download_interval_s=math.inf,
+            dry_run=False,
+            keeps_monitor_list=False,
+            digest="",
+        )
+
+    def _configure(self) -> None:
+        self._settings = self._merge_with_real_settings()
+        self.deliver(SettingsChanged(self._settings))
+
+    def _load(self) -> None:
+        self.deliver(StateLoaded(self._state, max(0.0, self.now.wall - self._guard_wall)))
+
+    def adopt_real_state(
+        self, real: StoredState, others: Mapping[RRsetKey, OwnedRRset | None]
+    ) -> None:
+        """Adopt the overrides and discovered endpoints of the real stored state.
+
+        ``others`` holds RRsets that another instance changed. They are applied only while the
+        simulation is not the leader.
+        """
+        known = self._state.checkpoint
+        owned = known.owned
+        if others and not self.leads:
+            owned = {key: one for key, one in {**owned, **others}.items() if one is not None}
+            for key, one in others.items():
+                self._set_record(key, None if one is None else RRset(key, one.ttl, one.newest))
+        elif (real.operator, real.checkpoint.found) == (self._state.operator, known.found):
+            return
+        checkpoint = replace(known, owned=owned, found=real.checkpoint.found)
+        self._state = replace(self._state, operator=real.operator, checkpoint=checkpoint)
+        self._load()
+
+    @property
+    def status(self) -> Status:
+        status = self._controller.status
+        assert status is not None
+        return status
+
+    def run_until(self, now: Now) -> None:
+        """Advance simulated time to ``now``, waking the controller at each of its deadlines.
+
+        ``now.wall`` may include a wall-clock jump.
+        """
+        while (due_mono := self._controller.deadline() or math.inf) <= now.mono:
+            # A smaller step could be lost to rounding, and the wall clock would never advance.
+            wait_s = max(due_mono - self.now.mono, _STEP_S_MIN)
+            if self.now.mono + wait_s > now.mono:
+                break
+            self.now = self.now.later(wait_s)
+            self.deliver(DeadlineReached())
+        if now.mono > self.now.mono:
+            self.now = now
+
+    def deliver(self, event: Event) -> None:
+        """Deliver an event to the controller, and then all events that result from it."""
+        self._run_until_idle(event)
+        if not self.leads and self.status.gate is None:
+            self.take_over()
+
+    def take_over(self) -> None:
+        """Acquire the lease in a new term, continuing from the stored state."""
+        self.leads = True
+        self._term += 1
+        token = FencingToken(self._real_settings.owner_id, 1, self._term, "simulated")
+        self._run_until_idle(LeaseChanged(None))
+        self._run_until_idle(LeaseChanged(Lease("simulated", token, clean_start=True)))
+
+    def _run_until_idle(self, event: Event) -> None:
+        waiting = deque([event])
+        for _ in range(_STEPS_MAX):
+            if not waiting:
+                due_mono = self._controller.deadline()
+                if due_mono is None or due_mono > self.now.mono:
+                    return
+                waiting.append(DeadlineReached())
+            for action in self._controller.step(_pop_event(waiting), self.now):
+                waiting.extend(self._execute_action(action))
+        raise RuntimeError(
+            "the simulation did not finish because of an internal error; please report this bug"
+        )
+
+    def _execute_action(self, action: Action) -> Iterator[Event]:
+        match action:
+            case FindZones(names):
+                yield from (ZoneLookupEnded(name, self._zone_of(name)) for name in names)
+            case ClaimMarker(zone, token):
+                yield MarkerClaimEnded(zone, token)
+            case ReadMarker(zone):
+                yield MarkerRead(zone, None)
+            case ReadZone(zone, names):
+                keys = [RRsetKey(name, rtype) for name in sorted(names) for rtype in MANAGED_RTYPES]
+                read = {key: self._records[key] for key in keys if key in self._records}
+                reading = ZoneReading(zone, names, read, serial_fell=zone in self._stale_serials)
+                yield ZoneRead(ReadOutcome(zone, reading))
+            case Commit(ticket, changes):
+                for change in changes:
+                    self._state = self._state.apply(change)
+                    if isinstance(change, RecordDecisions):
+                        self._guard_wall = self.now.wall
+                yield Committed(ticket, self._state)
+            case ApplyPlan(plan):
+                yield self._write(plan)
+
+    def _zone_of(self, name: str) -> str:
+        """Return a name's zone.
+
+        For a new name, guess the closest known zone or else its parent domain.
+        """
+        known = self._zones.get(name) or of_closest_zone(name, self._known_zones)
+        return known or name.partition(".")[2] or name
+
+    def repeat_external_edit(self, restored: ChangeView) -> None:
+        """Simulate an external DNS edit that really happened, and make the controller detect it at
+        once.
+
+        ``restored`` is the recorded change that reverted the edit.
+        """
+        if restored.is_serial_increment:
+            self._stale_serials.add(restored.zone)
+        else:
+            # Older journals do not record the edited TTL. If only the TTL was edited, use any value
+            # that differs from ours.
+            is_ttl_edit = set(restored.before) == set(restored.after)
+            ttl = restored.ttl_before or restored.ttl + is_ttl_edit
+            self._set_record(restored.key, RRset(restored.key, ttl, restored.before))
+        self.retry(restored.zone)
+
+    def retry(self, zone: str) -> None:
+        """Make the controller reread a zone and retry its failed writes immediately."""
+        self.deliver(CommandReceived(0, Command("sync", (zone,), "simulated")))
+
+    def _write(self, plan: Plan) -> WriteEnded:
+        failure, made_wall = self._failed_writes.outcome_of(plan, self.now.wall)
+        if made_wall is not None:
+            self._stale_serials.discard(plan.zone)
+            for change in plan.changes:
+                self.made.append(SimulatedChange(made_wall, change))
+                self._set_record(change.key, change.after)
+        return WriteEnded(WriteOutcome(plan, failure or WriteReceipt()))
+
+    def _set_record(self, key: RRsetKey, rrset: RRset | None) -> None:
+        if rrset is None or not rrset.values:
+            self._records.pop(key, None)
+        else:
+            self._records[key] = rrset
+
+
+def _pop_event(waiting: deque[Event]) -> Event:
+    """Pop the next event, batching consecutive zone results as the daemon does."""
+    answers: list[ZoneResult] = []
+    while waiting and isinstance(first := waiting[0], ZoneResult):
+        answers.append(first)
+        waiting.popleft()
+    return ZoneResultBatch(tuple(answers)) if answers else waiting.popleft()
+
+
+def _simulated(provider: ProviderSettings) -> ProviderSettings:
+    able = replace(
+        provider.capabilities,
+        fenced=False,
+        marked=False,
+        calls_per_s=None,
+        verifiable=False,
+        call_limits=None,
+    )
+    return replace(provider, capabilities=able)
+
+
+def _records(start: ReconstructedState) -> Iterator[tuple[RRsetKey, RRset]]:
+    """Yield the RRsets that were in DNS at the start of the simulation."""
+    for name, addresses in start.published.items():
+        for rtype in MANAGED_RTYPES:
+            key = RRsetKey(name, rtype)
+            values = tuple(sorted(a for a in addresses if rtype_of(a) == rtype))
+            if values:
+                owned = start.state.checkpoint.owned.get(key)
+                lb = start.settings.by_name.get(name)
+                ttl = owned.ttl if owned else lb.policy.ttl if lb else 60
+                yield key, RRset(key, ttl, values)

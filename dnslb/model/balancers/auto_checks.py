@@ -1,0 +1,484 @@
+"""Auto-detected health checks for endpoints that are configured as a bare address. No I/O.
+
+Each server is checked the way a client would use the published name. Agents first run detection
+checks (`detection_checks`) over https and http. From their results, `detect_check` picks one check
+(`AutoCheck`) for the whole name, which is stored. `endpoints_of` expands it into ordinary monitors,
+which agents of older releases can run too.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from dnslb.model.balancers.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
+from dnslb.model.checks.check_failure_reason import CAUSE_TEXTS, Cause, Reason, ReasonKind
+from dnslb.model.checks.http_options import EXPRESSION, HttpOptions
+from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, Protocol, ProxyVersion
+
+NOT_FOUND = 404
+PAGE_S = 10.0
+"""Default interval and timeout of a page check. A page is slower and costlier than /healthz."""
+NAMES_MAX = 10
+"""The number of names on one server above which page checks are slowed down.
+
+This keeps each agent at or below one page request per second and server.
+"""
+UNKNOWN_HERE = frozenset({400, 421})
+"""The status codes that servers return for an unknown Host header."""
+LIVING = (200, 299, 401, 420, 422, 499)
+"""Status code ranges (low, high, ...) that count as healthy for a name without a regular page.
+
+This value also indicates that ``expect`` was not configured.
+"""
+PAGE = (200, 299, 401, 401, 429, 429)
+"""Status code ranges that count as healthy for a name whose servers normally return a page.
+
+403 and 404 then mean that the page is gone. 401 (login required) and 429 (rate limited) do not.
+"""
+ANY_RESPONSE = (200, 499, 501, 501)
+"""Status code ranges that count as healthy for ``options-path``.
+
+A proxy reports a failed application with 502, 503 or 504. 501 only means that OPTIONS is unknown.
+"""
+FIRST_PAGE = r"<title>\s*(Welcome to nginx!|Apache2 \w+ Default Page|Caddy works!)"
+"""Matches the default page of a fresh nginx, Apache or Caddy installation on Debian."""
+HAS_SITE = rf"\A(?!(?s:.{{0,999}}){FIRST_PAGE})"
+"""Matches any body except a web server's default page.
+
+Over http, a server that has lost its virtual host may serve that page. Over https, the certificate
+check already catches this.
+"""
+NO_SITE = Reason("default-page")
+_REDIRECT_RANGE = (300, 399)
+_WEB_PROTOCOLS: tuple[Protocol, ...] = ("https", "http")
+_PROTOCOLS_WEAKEST_FIRST: tuple[Protocol, ...] = ("tcp", "http", "https")
+_CERTIFICATE_KINDS: frozenset[ReasonKind] = frozenset(
+    {"certificate", "certificate-name", "certificate-expired"}
+)
+_DISPUTED = Reason("other", "works for some agents but fails for others")
+
+
+class DetectionResult(NamedTuple):
+    """The result of one detection check: what a client gets from one server over one protocol."""
+
+    protocol: Protocol
+    host: str
+    status: int = 0
+    leads_to: str = ""
+    """The scheme and authority of a redirect to another host, if any."""
+    problem: Reason | None = None
+    """Why there was no usable response; None if there was one."""
+    cause: Cause | None = None
+    """A recognized reason for the failure or the status code, such as a missing client
+    certificate.
+    """
+
+    @property
+    def is_working(self) -> bool:
+        """Whether a client would consider this response to come from a working server."""
+        if 300 <= self.status < 400:
+            return bool(self.leads_to)
+        return 200 <= self.status < 500 and self.status not in UNKNOWN_HERE
+
+    @property
+    def shows_page(self) -> bool:
+        return _is_in(PAGE, self.status)
+
+    @property
+    def is_unverifiable_response(self) -> bool:
+        """Whether the server responded in a way that a browser might accept but the check cannot.
+
+        Browsers support HTTP/2 and may trust other certificates.
+        """
+        kind = self.problem and self.problem.kind
+        return kind in _CERTIFICATE_KINDS or kind == "not-http"
+
+    def __str__(self) -> str:
+        if self.problem:
+            return f"{self.protocol} {self.problem}"
+        text = f"{self.protocol} {self.status}"
+        if self.cause is not None:
+            return f"{text} ({CAUSE_TEXTS[self.cause]})"
+        if self.status in UNKNOWN_HERE:
+            return f"{text} (the server may not be configured for this host name)"
+        return f"{text} (redirect to {self.leads_to})" if self.leads_to else text
+
+
+class AutoCheck(NamedTuple):
+    """The health check that dnslb auto-detected for the servers of one DNS name.
+
+    The protocol is ``tcp`` if the servers respond, but their HTTP responses do not show whether
+    they are healthy.
+    """
+
+    protocol: Protocol
+    port: int
+    status: int = 200
+    """The HTTP status seen during detection: 200 if the healthy servers returned a page, and
+    otherwise the highest status code that they returned.
+    """
+    leads_to: str = ""
+    """The target of the servers' redirect to another host, if any."""
+
+
+class StoredAutoCheck(NamedTuple):
+    """The stored result of auto-detection for one name."""
+
+    way: AutoCheck
+    lived: tuple[str, ...] = ()
+    """The addresses that have passed the check at least once."""
+
+
+AutoChecks = Mapping[str, StoredAutoCheck]
+"""The auto-detection results by load balancer name."""
+
+
+def template_endpoint(name: str, address: str, path: str = "/", **options: Any) -> Endpoint:
+    """Return an https endpoint for a server of ``name``, from which auto-detection derives checks.
+
+    ``options`` holds the explicitly configured `Monitor` fields.
+    """
+    host = f"www{name[1:]}" if name.startswith("*.") else name
+    usual = {"interval_s": PAGE_S, "timeout_s": PAGE_S, "expect": LIVING, "host_header": host}
+    return Endpoint(Monitor("https", address, 443, path, **{**usual, **options}), address)
+
+
+def detection_checks(servers: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
+    """Return the detection checks for the given servers: https and, if allowed, http.
+
+    A detection check succeeds if the server returns a page. `detection_result` interprets its
+    failure.
+    """
+    return tuple(
+        replace(server, monitor=_page_monitor(server.monitor, protocol, PAGE))
+        for server in servers
+        for protocol in _detection_protocols(server.monitor)
+    )
+
+
+def _detection_protocols(page: Monitor) -> tuple[Protocol, ...]:
+    """Return the protocols to try; only https if there are headers, which may hold a password."""
+    return ("https",) if page.http is not None and page.http.headers else _WEB_PROTOCOLS
+
+
+def _page_monitor(
+    monitor: Monitor, protocol: Protocol, expect: tuple[int, ...], *, has_site: bool = True
+) -> Monitor:
+    """Return a copy of ``monitor`` that requests the web page over ``protocol`` (http or https).
+
+    The status codes in ``expect`` count as healthy, unless the operator configured others. If
+    ``has_site`` is true, an HTTP check also fails on the default page of a freshly installed web
+    server.
+    """
+    options = monitor.http or HttpOptions()
+    if protocol == "http" and has_site and not options.body and options.method != "HEAD":
+        options = replace(options, body=f"{EXPRESSION}{HAS_SITE}")
+    return replace(
+        monitor,
+        protocol=protocol,
+        port=HTTP_PORTS[protocol],
+        expect=expect if monitor.expect == LIVING else monitor.expect,
+        http=options,
+    )
+
+
+def options_endpoint(server: Endpoint, protocol: Protocol, path: str) -> Endpoint:
+    """Return the check for ``options-path``, which reaches the application behind a cache."""
+    page = server.monitor
+    monitor = replace(
+        page,
+        protocol=protocol,
+        port=HTTP_PORTS[protocol],
+        path=path,
+        expect=ANY_RESPONSE,
+        hold=False,  # Keep no idle connection: the page check already keeps one.
+        http=replace(page.http or HttpOptions(), method="OPTIONS", body=""),
+    )
+    return replace(server, monitor=monitor)
+
+
+def is_options_check(monitor: Monitor) -> bool:
+    """Return whether ``monitor`` was made by `options_endpoint`."""
+    is_options = monitor.http is not None and monitor.http.method == "OPTIONS"
+    return is_options and monitor.expect == ANY_RESPONSE and not monitor.hold
+
+
+def _port_endpoint(server: Endpoint, port: int) -> Endpoint:
+    """Return the TCP check of a server's port.
+
+    All names on the server share it, so it runs once.
+    """
+    page = server.monitor
+    timeout_s = Monitor.timeout_s if page.timeout_s == PAGE_S else page.timeout_s
+    return replace(server, monitor=_tcp_monitor(page.host, port, timeout_s, page.proxy_protocol))
+
+
+@lru_cache(4096)
+def _tcp_monitor(host: str, port: int, timeout_s: float, proxy_protocol: ProxyVersion) -> Monitor:
+    return Monitor("tcp", host, port, timeout_s=timeout_s, proxy_protocol=proxy_protocol)
+
+
+def client_url(monitor: Monitor) -> str:
+    """Return the URL as clients see it (``https://www.example.org/``); "" for a non-HTTP check."""
+    if monitor.protocol not in HTTP_PORTS:
+        return ""
+    return f"{monitor.protocol}://{monitor.host_header}{monitor.path}"
+
+
+def is_page_check(monitor: Monitor) -> bool:
+    """Return whether ``monitor`` is an auto-detected HTTP check, not an explicit URL."""
+    return monitor.expect[-len(PAGE) :] in (PAGE, LIVING) or is_options_check(monitor)
+
+
+def detection_result(asked: Endpoint, failure: Reason | None) -> DetectionResult:
+    """Convert the outcome of a detection check into the response that a client would get.
+
+    ``failure`` is the reason why the check failed, or None if it passed.
+    """
+    seen = DetectionResult(asked.monitor.protocol, asked.monitor.host)
+    if failure is None:
+        return seen._replace(status=200)
+    options = asked.monitor.http
+    looks_for_site = options is not None and options.expression == HAS_SITE
+    # Agents of 0.2.0 report a default page as an ordinary "no-match" failure.
+    if failure.kind == "default-page" or (looks_for_site and failure.kind == "no-match"):
+        return seen._replace(status=NOT_FOUND, problem=NO_SITE)
+    # An error status is acceptable for "/", since a site may have no front page, but not for a
+    # configured path.
+    if not failure.status or asked.monitor.path != "/":
+        return seen._replace(problem=failure, cause=failure.cause)
+    return seen._replace(status=failure.status, leads_to=failure.leads_to, cause=failure.cause)
+
+
+def majority_result(answers: Sequence[DetectionResult], quorum: int) -> DetectionResult | None:
+    """Return the majority's detection result, or None if fewer than ``quorum`` agents have
+    reported.
+
+    If there is no majority for either outcome, the result is a failure.
+    """
+    if len(answers) < quorum:
+        return None
+    living = [one for one in answers if one.is_working]
+    dead = [one for one in answers if not one.is_working]
+    for alike in (living, dead):
+        if len(alike) >= quorum:
+            return Counter(alike).most_common(1)[0][0]
+    return DetectionResult(dead[0].protocol, dead[0].host, problem=_DISPUTED)
+
+
+def detect_check(seen: Sequence[DetectionResult]) -> AutoCheck | None:
+    """Return the check that most servers pass, or None if no server responds.
+
+    https wins a tie. Choosing by majority keeps servers from being marked down just because one of
+    them was upgraded to https first.
+    """
+    living = {way: healthy_results(way, seen) for way in _WEB_PROTOCOLS}
+    best = max(_WEB_PROTOCOLS, key=lambda way: len(living[way]))  # ties go to https
+    if not living[best]:
+        ports = [HTTP_PORTS[one.protocol] for one in seen if one.is_unverifiable_response]
+        return AutoCheck("tcp", max(ports)) if ports else None
+    statuses = [one.status for one in living[best] if not (one.shows_page or one.leads_to)]
+    leads_to = next((one.leads_to for one in living[best] if one.leads_to), "")
+    return AutoCheck(best, HTTP_PORTS[best], max(statuses, default=200), leads_to)
+
+
+def healthy_results(protocol: Protocol, seen: Iterable[DetectionResult]) -> list[DetectionResult]:
+    """Return the detection results of the servers that count as healthy over ``protocol``.
+
+    If at least half of the working servers return a page or a redirect, only those servers count.
+    The rest usually have no site configured for the name.
+    """
+    living = [one for one in seen if one.protocol == protocol and one.is_working]
+    good = [one for one in living if one.shows_page or one.leads_to]
+    return good if 2 * len(good) >= len(living) else living
+
+
+def endpoints_of(server: Endpoint, way: AutoCheck, options_path: str = "") -> tuple[Endpoint, ...]:
+    """Return the endpoints that implement ``way`` for one server: a page check and a TCP check.
+
+    The TCP check runs every second, so it detects most failures first.
+    """
+    port = _port_endpoint(server, way.port)
+    if way.protocol == "tcp":
+        return (port,)
+    if server.monitor.path != "/":
+        # The stored status and redirect may have been detected for "/", not for the configured
+        # path. Keep only the detected protocol and port.
+        way = AutoCheck(way.protocol, way.port)
+    expect: tuple[int, ...] = PAGE if way.status == 200 else LIVING
+    if way.leads_to:
+        expect = (*_REDIRECT_RANGE, *expect)
+    # Detection stores the status NOT_FOUND for servers that only ever showed a web server's default
+    # page. For those servers, the default page must count as healthy.
+    has_site = way.status != NOT_FOUND
+    page = _page_monitor(server.monitor, way.protocol, expect, has_site=has_site)
+    options = (options_endpoint(server, way.protocol, options_path),) if options_path else ()
+    return replace(server, monitor=page), port, *options
+
+
+def describe_check(name: str, way: AutoCheck, path: str = "/") -> str:
+    """Return the event log message that describes the auto-detected check of ``name``."""
+    if way.protocol == "tcp":
+        return (
+            f"{name} is checked only with a TCP connection to port {way.port}, because its "
+            "HTTP responses do not show whether a server is healthy"
+        )
+    # Detection also stores NOT_FOUND for a default page, whose real status is 200.
+    default_page = " or a web server's default page" if way.status == NOT_FOUND else ""
+    also = f"; status {way.status}{default_page} counts as healthy" if way.status != 200 else ""
+    also += f"; a redirect to {way.leads_to} counts as healthy" if way.leads_to else ""
+    return f"{name} uses the auto-detected check {way.protocol}://{name}{path}{also}"
+
+
+_NO_AUTO_CHECKS = AutoCheckSet()
+
+
+def checks_before_detection(servers: Sequence[Endpoint], options_path: str = "") -> AutoCheckSet:
+    """Return the checks to run for a name whose auto-detection has not finished.
+
+    Besides the detection checks, this includes the TCP checks that will be needed afterwards.
+    Agents fetch the monitor list only periodically, so they would otherwise lack those checks when
+    detection finishes.
+    """
+    if not servers:
+        return _NO_AUTO_CHECKS
+    unseen = frozenset(server.address for server in servers)
+    ports = _ports(servers, _WEB_PROTOCOLS)
+    return AutoCheckSet(tuple(servers), detection_checks(servers), ports, unseen, options_path)
+
+
+def _ports(servers: Iterable[Endpoint], ways: Iterable[Protocol]) -> tuple[Endpoint, ...]:
+    return tuple(_port_endpoint(server, HTTP_PORTS[way]) for way in ways for server in servers)
+
+
+class _CacheEntry(NamedTuple):
+    """A cache entry of `with_auto_checks`: the expanded load balancer and the inputs that produced
+    it.
+    """
+
+    configured: LoadBalancer
+    known: StoredAutoCheck | None
+    intervals_s: tuple[float, ...]
+    result: LoadBalancer
+
+
+ExpansionCache = dict[str, _CacheEntry]
+"""The cache of `with_auto_checks`, by name. Among thousands of names, few change at a time."""
+
+
+def with_auto_checks(
+    lbs: tuple[LoadBalancer, ...], ways: AutoChecks, made: ExpansionCache
+) -> tuple[LoadBalancer, ...]:
+    """Return the load balancers with their bare addresses expanded into auto-detected checks.
+
+    Explicitly configured checks are unchanged. ``made`` is a cache that is shared between calls.
+    Never raises.
+    """
+    names = Counter(server.address for lb in lbs for server in lb.visits.servers)
+    if not names:
+        return lbs
+    # The check interval of a server depends on how many names it hosts. A name with options-path
+    # sends twice as many requests, so count it twice.
+    names.update(one.address for lb in lbs if lb.visits.options_path for one in lb.visits.servers)
+    return tuple(
+        _expand_cached(lb, ways.get(lb.name), names, made) if lb.visits.servers else lb
+        for lb in lbs
+    )
+
+
+def _expand_cached(
+    lb: LoadBalancer, known: StoredAutoCheck | None, names: Mapping[str, int], made: ExpansionCache
+) -> LoadBalancer:
+    intervals_s = tuple(_interval_s(server, names) for server in lb.visits.servers)
+    before = made.get(lb.name)
+    if before is None or before[1:3] != (known, intervals_s) or before.configured is not lb:
+        result = _expand(lb, known, intervals_s)
+        before = made[lb.name] = _CacheEntry(lb, known, intervals_s, result)
+    return before.result
+
+
+def _expand(
+    lb: LoadBalancer, known: StoredAutoCheck | None, intervals_s: tuple[float, ...]
+) -> LoadBalancer:
+    configured = lb.visits.servers
+    if known is None and all(map(_has_interval, configured, intervals_s)):
+        return lb
+    servers = [
+        replace(server, monitor=replace(server.monitor, interval_s=interval_s))
+        for server, interval_s in zip(configured, intervals_s, strict=True)
+    ]
+    options_path = lb.visits.options_path
+    visits = checks_before_detection(servers, options_path)
+    if known is not None and known.way.protocol in (
+        "tcp",
+        *_detection_protocols(configured[0].monitor),
+    ):
+        stronger = _PROTOCOLS_WEAKEST_FIRST[
+            _PROTOCOLS_WEAKEST_FIRST.index(known.way.protocol) + 1 :
+        ]
+        visits = AutoCheckSet(
+            visits.servers,
+            tuple(
+                one for server in servers for one in endpoints_of(server, known.way, options_path)
+            ),
+            (
+                *(one for one in visits.checks if one.monitor.protocol in stronger),
+                *_ports(servers, stronger),
+            ),
+            visits.unseen.difference(known.lived),
+            options_path,
+        )
+    checks: dict[str, list[Endpoint]] = {}
+    for one in visits.checks:
+        checks.setdefault(one.address, []).append(one)
+    endpoints: dict[tuple[Monitor, str], Endpoint] = {}
+    for old in lb.endpoints:
+        for one in checks[old.address] if old in lb.visits.checks else (old,):
+            endpoints.setdefault((one.monitor, one.address), one)
+    return replace(
+        lb,
+        endpoints=tuple(endpoints.values()),
+        found=tuple(one for one in lb.found if one not in visits.checks),
+        visits=replace(visits, servers=configured),
+    )
+
+
+def _has_interval(server: Endpoint, interval_s: float) -> bool:
+    return server.monitor.interval_s == interval_s
+
+
+def _interval_s(server: Endpoint, names: Mapping[str, int]) -> float:
+    """Return the page check interval for a server, scaled to the number of names that it hosts.
+
+    It grows in powers of two, so that adding a name rarely restarts all checks of the server.
+    """
+    interval_s, beside = server.monitor.interval_s, names[server.address]
+    if interval_s != PAGE_S or beside <= NAMES_MAX:
+        return interval_s
+    return min(PAGE_S * 2.0 ** math.ceil(math.log2(beside / NAMES_MAX)), 3600.0)
+
+
+def is_weaker(new: AutoCheck, old: AutoCheck) -> bool:
+    """Return whether check ``new`` accepts a response that check ``old`` treats as a failure."""
+    if old.protocol == "tcp":
+        return False
+    return (
+        _PROTOCOLS_WEAKEST_FIRST.index(new.protocol) < _PROTOCOLS_WEAKEST_FIRST.index(old.protocol)
+        or new.status >= 400 > old.status
+        or bool(new.leads_to and not old.leads_to)
+    )
+
+
+def works_for_majority(way: AutoCheck, seen: Sequence[DetectionResult]) -> bool:
+    """Return whether more than half of the servers are healthy over the protocol of ``way``."""
+    own = [one for one in seen if one.protocol == way.protocol]
+    return 2 * len(healthy_results(way.protocol, own)) > len(own)
+
+
+def _is_in(expect: Sequence[int], status: int) -> bool:
+    return any(low <= status <= high for low, high in zip(expect[::2], expect[1::2], strict=True))

@@ -1,0 +1,121 @@
+"""Normalization of user-supplied endpoints and addresses, so that they can be compared."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import Endpoint, address_of
+from dnslb.model.balancers.site_names import site_in, to_subject
+from dnslb.model.checks.exec_check import EXEC
+from dnslb.model.checks.monitor import HTTP_PORTS, PROTOCOLS, Monitor, to_address
+from dnslb.model.cname import CNAME, to_target
+
+TCP_PORTS = {
+    "amqp": 5672,
+    "amqps": 5671,
+    "ftp": 21,
+    "imap": 143,
+    "imaps": 993,
+    "ldap": 389,
+    "ldaps": 636,
+    "mongodb": 27017,
+    "mqtt": 1883,
+    "mqtts": 8883,
+    "mysql": 3306,
+    "pop3": 110,
+    "pop3s": 995,
+    "postgres": 5432,
+    "postgresql": 5432,
+    "rdp": 3389,
+    "redis": 6379,
+    "sip": 5060,
+    "sips": 5061,
+    "smtp": 25,
+    "smtps": 465,
+    "ssh": 22,
+    "submission": 587,
+    "xmpp": 5222,
+}
+"""URL schemes that are shorthand for a TCP check, with their default ports."""
+_URL = re.compile(r"(\w+)://(\[[^\]]*\]|[^/:@\[\]]+)(:\d+)?(/.*)?")
+
+
+def read_address(text: str) -> str:
+    """Return the canonical form of an IP address, ignoring surrounding whitespace or brackets.
+
+    Raises `InvalidValue`.
+    """
+    text = text.strip()
+    return to_address(text[1:-1] if text[:1] + text[-1:] == "[]" else text)
+
+
+def read_url(text: str) -> str:
+    """Normalize an endpoint URL: resolve scheme aliases and add the default port.
+
+    Raises `InvalidValue` if the port is missing and the protocol has no default. All other
+    validation is left to `Monitor.from_url`.
+    """
+    text = text.strip()
+    found = _URL.fullmatch(text)
+    if found is None:
+        return text
+    protocol, port = found[1].lower(), found[3]
+    if protocol in TCP_PORTS:
+        protocol, port = "tcp", port or f":{TCP_PORTS[protocol]}"
+    if protocol not in PROTOCOLS:
+        return text
+    if protocol == "dns":  # a query name is case-insensitive, and its final dot is optional
+        path = (found[4] or "").lower().removesuffix(".").removesuffix("/")
+        return f"dns://{found[2]}{port or ':53'}{path}"
+    if protocol in (EXEC, "ping"):
+        port = port or ""
+    elif port is None:
+        if protocol not in HTTP_PORTS:
+            raise InvalidValue(f"{text!r} has no port: write {protocol}://{found[2]}:PORT")
+        port = f":{HTTP_PORTS[protocol]}"
+    return f"{protocol}://{found[2]}{port}{found[4] or ''}"
+
+
+def normalize_selector(text: str) -> str:
+    """Normalize an operator's reference to an endpoint, for `Endpoint.matches_selector`.
+
+    Text that is not a site, address, endpoint id, URL, ``host:port`` or CNAME target is only
+    stripped of whitespace.
+    """
+    text = text.strip()
+    for read in (_read_site, read_address, _read_id, _read_label, _read_host_port, to_target):
+        with contextlib.suppress(InvalidValue):
+            return read(text)
+    return text
+
+
+def _read_site(text: str) -> str:
+    if (site := site_in(text)) is None:
+        raise InvalidValue("not a site selector")
+    return to_subject(site)
+
+
+def _read_id(text: str) -> str:
+    label, _, address = text.rpartition("=")
+    return Endpoint(_read_monitor(read_url(label)), _read_host(address)).id
+
+
+def _read_label(text: str) -> str:
+    return _read_monitor(read_url(text)).url
+
+
+def _read_host_port(text: str) -> str:
+    return _read_monitor(f"tcp://{text}").host_port
+
+
+def _read_host(text: str) -> str:
+    return address_of(text, CNAME) or read_address(text)
+
+
+def _read_monitor(url: str) -> Monitor:
+    """Parse a URL whose host is an address, or a CNAME target with or without its final dot."""
+    if (found := _URL.fullmatch(url)) and (target := address_of(found[2], CNAME)):
+        url = url[: found.start(2)] + target + url[found.end(2) :]
+    return Monitor.from_url(url, may_resolve=True)

@@ -1,0 +1,451 @@
+"""Load balancers, their endpoints and their policies, validated on construction.
+
+An *endpoint* is one address with one monitor. Within a priority, an address is healthy only if all
+of its endpoints are healthy. In a CNAME load balancer, a target (`dnslb.model.cname`) takes the
+place of each address.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from functools import cached_property, lru_cache
+from typing import Literal
+
+from dnslb.api.text import endpoint_name
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.site_names import to_site, to_subject
+from dnslb.model.checks.http_options import HttpOptions
+from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, to_address, to_host
+from dnslb.model.checks.service_protocols import Role
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME, CnameCheck, is_target, to_target
+from dnslb.model.fingerprint import record
+from dnslb.model.names import plain_name, to_qualified_name
+
+AllDownPolicy = Literal["keep", "all", "fallback", "none"]
+Failback = Literal["auto", "manual"]
+FAILBACKS: tuple[Failback, ...] = ("auto", "manual")
+ALL_DOWN_POLICIES: tuple[AllDownPolicy, ...] = ("keep", "all", "fallback", "none")
+RecordKind = Literal["address", "CNAME"]
+RECORD_KINDS: tuple[RecordKind, ...] = ("address", "CNAME")
+ADDRESSES_MAX = 1000
+"""The maximum number of addresses in one load balancer, and in one published RRset.
+
+A dynamic update that replaces this many IPv6 addresses still fits into one DNS message (64 KiB).
+"""
+KUBERNETES_ADDRESSES_MAX = 4 * ADDRESSES_MAX
+"""The limit with a ``k8s://`` source: a full A and AAAA RRset, and a replacement for each node."""
+PRIORITY_MAX = 1000
+ANY_ADDRESS = "0.0.0.0"
+"""The placeholder in `EndpointSource.patterns` that each discovered address replaces."""
+
+
+def address_limit(places: Iterable[str]) -> int:
+    """Return how many addresses a load balancer with these discovery sources may have."""
+    has_kubernetes = any(place.startswith("k8s://") for place in places)
+    return KUBERNETES_ADDRESSES_MAX if has_kubernetes else ADDRESSES_MAX
+
+
+def share_of(share: float, size: int) -> int:
+    """Return the fraction ``share`` of ``size``, rounded up to a whole number."""
+    return math.ceil(round(share * size, 6))
+
+
+def rtype_of(address: str) -> str:
+    """Return the DNS record type for a canonical record value: "A", "AAAA" or "CNAME"."""
+    if is_target(address):
+        return CNAME
+    return "AAAA" if ":" in address else "A"
+
+
+@lru_cache(maxsize=65_536)
+def address_of(text: str, rtype: str) -> str | None:
+    """Return a record value in canonical form, or None if it is not valid for ``rtype``."""
+    try:
+        address = to_target(text) if rtype == CNAME else to_address(text)
+    except InvalidValue:
+        return None
+    return address if rtype_of(address) == rtype else None
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """An address to publish and the monitor that checks its health."""
+
+    monitor: Monitor
+    address: str
+    priority: int = 0
+    """The failover tier; lower values are preferred."""
+    site: str = ""
+    """The endpoint's site; "" if none is configured."""
+
+    def fingerprint(self) -> str:
+        """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
+        fields = {"monitor": self.monitor, "address": self.address, "priority": self.priority}
+        if self.site:
+            fields["site"] = self.site
+        return record("Endpoint", fields)
+
+    def __post_init__(self) -> None:
+        if self.site and to_site(self.site) != self.site:
+            raise InvalidValue(f"{self.site!r} is not in canonical form")
+        if to_host(self.address) != self.address:
+            raise InvalidValue(f"{self.address!r} is not in canonical form")
+        if not 0 <= self.priority <= PRIORITY_MAX:
+            raise InvalidValue(
+                f"invalid priority {self.priority}: must be between 0 and {PRIORITY_MAX}"
+            )
+
+    @property
+    def label(self) -> str:
+        """The monitor's URL, which names the endpoint in JSON and metrics."""
+        return self.monitor.url
+
+    @property
+    def id(self) -> str:
+        """The endpoint's unique id within its load balancer.
+
+        This is the label, plus ``=ADDRESS`` if the published address differs from the checked one,
+        because one monitor can serve several addresses.
+        """
+        if self.monitor.host == self.address:
+            return self.label
+        return f"{self.label}={self.address}"
+
+    @classmethod
+    def from_id(cls, text: str) -> Endpoint:
+        """Rebuild an endpoint from its id, for one that is no longer configured.
+
+        Raises `InvalidValue`.
+        """
+        label, _, address = text.rpartition("=")
+        try:
+            return cls(Monitor.from_url(label, may_run=True, may_resolve=True), to_host(address))
+        except InvalidValue:
+            monitor = Monitor.from_url(text, may_run=True, may_resolve=True)
+            return cls(monitor, monitor.host)
+
+    def matches_selector(self, text: str) -> bool:
+        """Return whether ``text``, as typed in an operator command, selects this endpoint."""
+        return text in self.names
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """All strings that select this endpoint in an operator command."""
+        monitor = self.monitor
+        of_monitor = monitor.url, monitor.plain_url, monitor.host_port, monitor.host
+        site = (to_subject(self.site),) if self.site else ()
+        return (self.id, self.address, *of_monitor, *site)
+
+
+def cname_endpoint(name: str, endpoint: Endpoint, target: str) -> Endpoint:
+    """Return ``endpoint`` as an endpoint of the CNAME load balancer ``name`` with this target.
+
+    Like a client, its check sends the published name as Host header and TLS server name, unless
+    the configuration sets them.
+    """
+    monitor, name = endpoint.monitor, plain_name(name)
+    host = f"www{name[1:]}" if name.startswith("*.") else name
+    if monitor.protocol in HTTP_PORTS and monitor.host_header is None:
+        is_usual = monitor.port == HTTP_PORTS[monitor.protocol]
+        monitor = replace(monitor, host_header=host if is_usual else f"{host}:{monitor.port}")
+    elif monitor.protocol == "tls":
+        http = monitor.http or HttpOptions()
+        monitor = replace(monitor, http=replace(http, server_name=http.server_name or host))
+    monitor = replace(monitor, cname=CnameCheck(name, target))
+    return replace(endpoint, monitor=monitor, address=target)
+
+
+UP_AFTER_S = 3.0
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """The rules by which a load balancer turns health states into published addresses."""
+
+    ttl: int = 60
+    up_after_s: float = UP_AFTER_S
+    down_after_s: float = 0.0
+    when_all_down: AllDownPolicy = "keep"
+    fallback: tuple[str, ...] = ()
+    min_published: int | float = 1
+    """The minimum number of addresses to keep in DNS.
+
+    An int is a count of IPv4 and IPv6 addresses together. A float is a fraction, which applies to
+    each address family separately.
+    """
+    max_withdraw: float = 1.0
+    failback: Failback = "auto"
+    """Whether a recovered address is republished automatically or only after approval."""
+    enough: int = 0
+    """How many addresses must be healthy for the load balancer to count as healthy; 0 means all of
+    them.
+    """
+    returns_at_once: bool = False
+    """Whether a previously stable address skips ``up_after_s``; True unless up-after is configured.
+    """
+    keeps_ttl: bool = False
+    """Whether an existing record keeps its TTL; True unless a TTL is configured."""
+    fallback_names: tuple[str, ...] = ()
+    """Host names whose resolved addresses are added to ``fallback``."""
+    proxied: bool | None = None
+    """Whether to create the name behind the provider's proxy, if it has no records."""
+    record: RecordKind = "address"
+    """What is published: A and AAAA records, or one CNAME."""
+
+    def fingerprint(self) -> str:
+        """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
+        fields: dict[str, object] = {
+            "ttl": self.ttl,
+            "up_after_s": self.up_after_s,
+            "down_after_s": self.down_after_s,
+            "when_all_down": self.when_all_down,
+            "fallback": self.fallback,
+            "min_published": self.min_published,
+            "max_withdraw": self.max_withdraw,
+        }
+        if self.failback != "auto":
+            fields["failback"] = self.failback
+        if self.enough:
+            fields["enough"] = self.enough
+        # Leave out ``returns_at_once`` and ``keeps_ttl``, so that the digest matches that of 0.2.0.
+        # That release lacks both fields, and both are true for every configuration that it accepts.
+        if self.fallback_names:
+            fields["fallback_names"] = self.fallback_names
+        if self.is_cname:
+            fields["record"] = self.record
+        if self.proxied is not None:
+            fields["proxied"] = self.proxied
+        return record("Policy", fields)
+
+    def __post_init__(self) -> None:
+        if self.record not in RECORD_KINDS:
+            raise InvalidValue(f"invalid record {self.record!r}: expected address or CNAME")
+        if self.failback not in FAILBACKS:
+            raise InvalidValue(
+                f"invalid failback {self.failback!r}: expected one of {', '.join(FAILBACKS)}"
+            )
+        if not 1 <= self.ttl <= 86400:
+            raise InvalidValue(f"invalid ttl {self.ttl}: must be between 1 and 86400 seconds")
+        for key, value in (("up-after", self.up_after_s), ("down-after", self.down_after_s)):
+            if not 0 <= value <= 3600:
+                raise InvalidValue(f"invalid {key} {value:g}: must be between 0 and 3600 seconds")
+        if self.when_all_down not in ALL_DOWN_POLICIES:
+            raise InvalidValue(
+                f"invalid when-all-down {self.when_all_down!r}: expected one of "
+                f"{', '.join(ALL_DOWN_POLICIES)}"
+            )
+        if self.when_all_down == "fallback" and not (self.fallback or self.fallback_names):
+            raise InvalidValue('when-all-down "fallback" needs at least one address in "fallback"')
+        for address in self.fallback:
+            if to_address(address) != address:
+                raise InvalidValue(f"fallback {address!r} is not in canonical form")
+        if self.min_share is None and not 0 <= self.min_published <= 1000:
+            raise InvalidValue(
+                f"invalid min-published {self.min_published}: must be between 0 and 1000"
+            )
+        if self.min_share is not None and not 0 <= self.min_share <= 1:
+            raise InvalidValue(
+                f"invalid min-published {self.min_published_text}: must be between 0% and 100%"
+            )
+        if not 0 <= self.enough <= ADDRESSES_MAX:
+            raise InvalidValue(
+                f"invalid setting enough = {self.enough}: must be between 0 and {ADDRESSES_MAX}"
+            )
+        if not 0 <= self.max_withdraw <= 1:
+            raise InvalidValue(
+                f"invalid max-withdraw {self.max_withdraw:.0%}: must be between 0% and 100%"
+            )
+
+    @property
+    def is_cname(self) -> bool:
+        return self.record == CNAME
+
+    @property
+    def min_share(self) -> float | None:
+        """``min_published`` if it is a fraction; None if it is a count."""
+        return self.min_published if isinstance(self.min_published, float) else None
+
+    @property
+    def min_published_text(self) -> str:
+        """``min_published`` as written in the configuration, such as "2" or "50%"."""
+        share = self.min_share
+        return str(self.min_published) if share is None else f"{share * 100:g}%"
+
+
+@dataclass(frozen=True, slots=True)
+class EndpointSource:
+    """A discovery source, and the settings for the endpoints that it yields."""
+
+    place: str
+    """A host name, a file path, ``srv://NAME`` or a ``k8s://`` URL."""
+    patterns: tuple[Endpoint, ...]
+    """The templates from which an endpoint is built for each discovered address.
+
+    Their address is the placeholder `ANY_ADDRESS`. There is either a single template, or one for
+    TCP and one for HTTP.
+    """
+
+    def fingerprint(self) -> str:
+        """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
+        patterns = self.patterns
+        if "/" in self.place:
+            # Older releases accept ``role`` with ``endpoints-from``, but hash plain TCP templates.
+            patterns = tuple(
+                replace(one, monitor=replace(one.monitor, role=None)) for one in patterns
+            )
+        return record("EndpointSource", {"place": self.place, "patterns": patterns})
+
+
+@dataclass(frozen=True, slots=True)
+class AutoCheckSet:
+    """The auto-detected checks of a load balancer's bare addresses; see `auto_checks`."""
+
+    servers: tuple[Endpoint, ...] = ()
+    """The bare addresses as configured, one template endpoint each."""
+    checks: tuple[Endpoint, ...] = ()
+    """The endpoints into which ``servers`` are expanded."""
+    asked: tuple[Endpoint, ...] = ()
+    """Additional checks that run only to auto-detect the right check.
+
+    They do not affect health states.
+    """
+    unseen: frozenset[str] = frozenset()
+    """The addresses that have never been healthy. Failing checks leave them unknown, not down."""
+    options_path: str = ""
+    """The path of an OPTIONS request that each server must also answer; "" for none."""
+
+
+@dataclass(frozen=True)
+class LoadBalancer:
+    """A DNS name with its endpoints and its failover policy."""
+
+    name: str
+    endpoints: tuple[Endpoint, ...]
+    policy: Policy = field(default_factory=Policy)
+    sources: tuple[EndpointSource, ...] = field(default=(), repr=False)
+    found: tuple[Endpoint, ...] = field(default=(), repr=False)
+    """The subset of ``endpoints`` that was discovered through ``sources``."""
+    missing: tuple[EndpointSource, ...] = field(default=(), repr=False)
+    """The discovery sources that have never yielded an endpoint."""
+    visits: AutoCheckSet = field(default=AutoCheckSet(), repr=False)
+    fault: str = field(default="", repr=False)
+    """The configuration error that kept this load balancer from loading, or "".
+
+    While there is such an error, the load balancer's DNS records are left unchanged.
+    """
+    cordoned: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    """The discovered addresses whose Kubernetes node is cordoned, each with the node's name."""
+    removed: tuple[Endpoint, ...] = field(default=(), repr=False)
+    """The checks of addresses that are no longer among ``endpoints``, but are still in DNS."""
+    role: Role | None = field(default=None, repr=False)
+    """The replication role that each address must be shown to have."""
+
+    def __post_init__(self) -> None:
+        if to_qualified_name(self.name) != self.name:
+            raise InvalidValue(f"{self.name!r} is not in canonical form")
+        if not (self.endpoints or self.sources or self.fault):
+            raise InvalidValue(f"load balancer {self.name} has no endpoints")
+        if any(source.place.removesuffix(".") == plain_name(self.name) for source in self.sources):
+            raise InvalidValue(
+                f"{self.name} cannot be its own endpoint: list the addresses of its servers instead"
+            )
+        if len(self.addresses) > (limit := address_limit(self.places)):
+            raise InvalidValue(f"load balancer {self.name} has more than {limit} addresses")
+        seen: set[tuple[Monitor, str]] = set()
+        for endpoint in self.endpoints:
+            if (key := (endpoint.monitor, endpoint.address)) in seen:
+                raise InvalidValue(f"load balancer {self.name} lists {endpoint.label} twice")
+            seen.add(key)
+        sites: dict[str, str] = {}
+        for endpoint in self.endpoints:
+            if sites.setdefault(endpoint.address, endpoint.site) != endpoint.site:
+                raise InvalidValue(
+                    f"load balancer {self.name} assigns {endpoint.address} to two different sites"
+                )
+
+    def fingerprint(self) -> str:
+        """Return the text that cluster digests hash; see `dnslb.model.fingerprint`.
+
+        It has only the fields of 0.1.0. `Config.digest` appends discovery sources and bare
+        addresses.
+        """
+        fields = {"name": self.name, "endpoints": self.endpoints, "policy": self.policy}
+        return record("LoadBalancer", fields)
+
+    @property
+    def places(self) -> tuple[str, ...]:
+        """The discovery sources of the endpoints and of the fallback addresses."""
+        return (*(source.place for source in self.sources), *self.policy.fallback_names)
+
+    @cached_property
+    def addresses(self) -> tuple[str, ...]:
+        """The distinct addresses of the endpoints, in configuration order."""
+        return tuple(dict.fromkeys(endpoint.address for endpoint in self.endpoints))
+
+    @property
+    def as_written(self) -> tuple[Endpoint, ...]:
+        """The endpoints as the operator wrote them.
+
+        An endpoint given as a bare address appears once, instead of once for each of its
+        auto-detected checks.
+        """
+        if not self.visits.servers:
+            return self.endpoints
+        checks = frozenset(self.visits.checks)
+        return (*self.visits.servers, *(one for one in self.endpoints if one not in checks))
+
+    @cached_property
+    def display_names(self) -> dict[str, str]:
+        """The name in messages of each endpoint, by its id."""
+        counts = Counter(one.address for one in self.as_written)
+        return {
+            one.id: endpoint_name(one.address, one.label if counts[one.address] > 1 else "")
+            for one in self.endpoints
+        }
+
+    @property
+    def configured(self) -> tuple[Endpoint, ...]:
+        """The statically configured endpoints, plus the templates for discovered ones."""
+        listed = tuple(one for one in self.endpoints if one not in self.found)
+        return (*listed, *(one for source in self.sources for one in source.patterns))
+
+    def lacks_role_check(self, address: str, priority: int) -> bool:
+        """Return whether no check at this priority verifies that the address has the ``role``.
+
+        Passing checks then leave the address unknown, not up.
+        """
+        return self.role is not None and (address, priority) not in self._role_checked
+
+    @cached_property
+    def _role_checked(self) -> frozenset[tuple[str, int]]:
+        return frozenset((one.address, one.priority) for one in self.endpoints if one.monitor.role)
+
+    @cached_property
+    def sites(self) -> dict[str, str]:
+        """The site of each address that has one."""
+        return {endpoint.address: endpoint.site for endpoint in self.endpoints if endpoint.site}
+
+    @cached_property
+    def min_published_count(self) -> int:
+        """The ``min-published`` setting as a number of addresses.
+
+        A percentage is applied to the addresses of the most preferred priority, separately for IPv4
+        and IPv6.
+        """
+        if (share := self.policy.min_share) is None:
+            return int(self.policy.min_published)
+        best = min((endpoint.priority for endpoint in self.endpoints), default=0)
+        own = {endpoint.address for endpoint in self.endpoints if endpoint.priority == best}
+        families = Counter(rtype_of(address) for address in own)
+        return sum(share_of(share, size) for size in families.values())
+
+    @cached_property
+    def rtypes(self) -> tuple[str, ...]:
+        """The managed record types: CNAME, or always both A and AAAA.
+
+        With both, an address family that is removed from the configuration is withdrawn.
+        """
+        return (CNAME,) if self.policy.is_cname else ADDRESS_RTYPES

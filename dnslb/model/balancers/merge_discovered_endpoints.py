@@ -1,0 +1,185 @@
+"""Merges discovered endpoints (from DNS, files or Kubernetes) into load balancers.
+
+Only the lease holder runs discovery. It stores the results, so that all cluster members decide on
+the same endpoints. No I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from dnslb.model.balancers.loadbalancer import (
+    ANY_ADDRESS,
+    Endpoint,
+    EndpointSource,
+    LoadBalancer,
+    address_limit,
+    address_of,
+    cname_endpoint,
+)
+from dnslb.model.checks.exec_check import EXEC
+from dnslb.model.checks.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Protocol
+from dnslb.model.cname import CNAME
+from dnslb.model.names import plain_name
+
+_CORDONED = "cordoned:"
+
+
+class Target(NamedTuple):
+    """One discovered address to check. Empty fields take their values from the configuration."""
+
+    host: str
+    port: int = 0
+    protocol: Protocol | None = None
+    path: str = ""
+    """The path of an HTTP check, or the mark that `cordoned` sets.
+
+    The mark has no field of its own, because older releases reject stored targets with more fields.
+    """
+    name: str = ""
+    """The host name that resolved to ``host``, if any."""
+    address: str = ""
+    """The address to publish, if it differs from ``host``."""
+    priority: int = 0
+    site: str = ""
+
+    def cordoned(self, node: str) -> Target:
+        """Return this target marked as belonging to the cordoned Kubernetes node ``node``."""
+        return self._replace(path=_CORDONED + node)
+
+    @property
+    def cordoned_node(self) -> str:
+        """The name of the target's Kubernetes node if that node is cordoned; otherwise ""."""
+        return self.path.removeprefix(_CORDONED) if self.path.startswith(_CORDONED) else ""
+
+
+DiscoveredTargets = Mapping[str, tuple[Target, ...]]
+"""The latest discovered targets, by discovery source (`EndpointSource.place`)."""
+EndpointCache = dict[tuple[str, int], dict[Target, Endpoint | None]]
+"""The endpoints last built from a source's targets, by load balancer name and source index.
+
+When one of a thousand targets changes, the others keep their endpoints, which saves time and
+memory. A cache is valid only for the load balancers for which it was filled.
+"""
+
+
+def discovery_sources(lbs: Iterable[LoadBalancer]) -> frozenset[str]:
+    """Return the discovery sources of all given load balancers."""
+    return frozenset(place for lb in lbs for place in lb.places)
+
+
+def with_discovered_endpoints(
+    lbs: tuple[LoadBalancer, ...], found: DiscoveredTargets, cache: EndpointCache | None = None
+) -> tuple[LoadBalancer, ...]:
+    """Return the load balancers with their discovered endpoints and fallback addresses added."""
+    if not any(lb.places for lb in lbs):
+        return lbs
+    lbs = tuple(_with_fallback(lb, found) if lb.policy.fallback_names else lb for lb in lbs)
+    cache = {} if cache is None else cache
+    return tuple(_add_discovered(lb, found, cache) if lb.sources else lb for lb in lbs)
+
+
+def _with_fallback(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
+    policy = lb.policy
+    hosts = (target.host for name in policy.fallback_names for target in found.get(name, ()))
+    addresses = tuple(dict.fromkeys((*policy.fallback, *hosts)))
+    return replace(lb, policy=replace(policy, fallback=addresses))
+
+
+def _add_discovered(
+    lb: LoadBalancer, found: DiscoveredTargets, cache: EndpointCache
+) -> LoadBalancer:
+    """Return ``lb`` with its discovered endpoints added; configured ones win over duplicates.
+
+    Never raises: limits are enforced when a source is read, and any excess addresses are dropped
+    here.
+    """
+    endpoints = dict.fromkeys(lb.endpoints)
+    first: dict[str, Endpoint] = {}
+    for listed in lb.endpoints:
+        first.setdefault(listed.address, listed)
+    checked = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
+    cordoned: dict[str, str] = {}
+    limit = address_limit(lb.places)
+    for index, source in enumerate(lb.sources):
+        build = partial(_to_cname_endpoint, lb.name) if lb.policy.is_cname else _to_endpoint
+        known = cache.get((lb.name, index), {})
+        built = {one: known.get(one) or build(source, one) for one in found.get(source.place, ())}
+        cache[lb.name, index] = built
+        for target, endpoint in built.items():
+            if node := target.cordoned_node:
+                cordoned[target.address or target.host] = node
+            if endpoint is None or (endpoint.monitor, endpoint.address) in checked:
+                continue
+            if endpoint.address not in first and len(first) >= limit:
+                continue
+            checked.add((endpoint.monitor, endpoint.address))
+            same = first.setdefault(endpoint.address, endpoint)
+            priority = endpoint.priority if target.priority else same.priority
+            merged = (
+                same if same is endpoint else replace(endpoint, priority=priority, site=same.site)
+            )
+            endpoints[merged] = None
+    missing = tuple(
+        source
+        for source in lb.sources
+        if not any(
+            not lb.policy.is_cname or _cname_target(lb.name, one)
+            for one in found.get(source.place, ())
+        )
+    )
+    extended = tuple(endpoints)
+    return replace(
+        lb,
+        endpoints=extended,
+        found=extended[len(lb.endpoints) :],
+        missing=missing,
+        cordoned=tuple(pair for pair in cordoned.items() if pair[0] in first),
+    )
+
+
+def _cname_target(name: str, target: Target) -> str | None:
+    """Return the discovered host name as a target for the CNAME ``name``; None if there is none."""
+    host = address_of(target.name, CNAME)
+    return None if host == f"{plain_name(name)}." else host
+
+
+def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> Endpoint | None:
+    """Return the endpoint for a discovered host name, which the agents resolve by themselves."""
+    if (host := _cname_target(name, target)) is None:
+        return None
+    return cname_endpoint(name, _to_endpoint(source, target._replace(host=host, name="")), host)
+
+
+def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
+    is_http = target.protocol in HTTP_PROTOCOLS
+    pattern = next(
+        one
+        for one in source.patterns
+        if target.protocol is None or (one.monitor.protocol in HTTP_PROTOCOLS) == is_http
+    )
+    monitor = pattern.monitor
+    if target.cordoned_node:
+        target = target._replace(path="")
+    if EXEC in (monitor.protocol, target.protocol):
+        # A target may come from the network, so it must never choose the command to run.
+        target = target._replace(protocol=monitor.protocol, path=monitor.path)
+    protocol, port = target.protocol or monitor.protocol, target.port or monitor.port
+    host_header = monitor.host_header
+    if host_header is None and target.name and protocol in HTTP_PROTOCOLS:
+        is_usual = port == HTTP_PORTS[protocol]
+        host_header = target.name if is_usual else f"{target.name}:{port}"
+    monitor = replace(
+        monitor,
+        protocol=protocol,
+        host=target.host,
+        port=port,
+        path=target.path or monitor.path,
+        host_header=host_header,
+    )
+    address = target.address or (target.host if pattern.address == ANY_ADDRESS else pattern.address)
+    priority, site = target.priority or pattern.priority, target.site or pattern.site
+    return replace(pattern, monitor=monitor, address=address, priority=priority, site=site)

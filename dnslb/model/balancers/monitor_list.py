@@ -1,0 +1,157 @@
+"""The ordered list of all monitors, which the votes in an agent's report refer to."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import cached_property
+
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
+from dnslb.model.fingerprint import digest_of
+from dnslb.model.names import plain_name
+
+_NEIGHBOURS_MAX = 20
+
+
+class _NamesByAddress:
+    """Index of the names published at each address, to which a check may follow redirects.
+
+    A browser that is redirected to such a name stays on the same server. Every check carries its
+    own list, so for an address with many names only the usual redirect targets are returned: the
+    ``www`` name and the parent domain.
+    """
+
+    def __init__(self, loadbalancers: Iterable[LoadBalancer]) -> None:
+        self._names: dict[str, dict[str, None]] = {}
+        # Track only the addresses that several names share or that use auto-detected checks. Any
+        # other address has one name, which its explicit check already knows.
+        counts = Counter(address for lb in loadbalancers for address in lb.addresses)
+        self.addresses = {address for address, count in counts.items() if count > 1}
+        self.addresses.update(one.address for lb in loadbalancers for one in lb.visits.servers)
+        for lb in loadbalancers if self.addresses else ():
+            for address in self.addresses.intersection(lb.addresses):
+                self._names.setdefault(address, {})[plain_name(lb.name)] = None
+
+    def of(self, name: str, address: str) -> dict[str, None]:
+        names = self._names.get(address, {})
+        if len(names) <= _NEIGHBOURS_MAX:
+            return names
+        usual = (name, f"www.{name}", name.partition(".")[2])
+        return {one: None for one in usual if one in names}
+
+
+def _add_own_names(names: dict[str, None], lb: LoadBalancer, endpoint: Endpoint) -> None:
+    """Add the name and the address that an HTTP check's endpoint publishes to ``names``."""
+    if endpoint.monitor.protocol in HTTP_PROTOCOLS:
+        names[plain_name(lb.name)] = None
+        if endpoint.address != endpoint.monitor.host:
+            names[endpoint.address] = None
+
+
+@dataclass(frozen=True)
+class MonitorList:
+    """The deduplicated monitors of a configuration."""
+
+    monitors: tuple[Monitor, ...] = ()
+    slots: tuple[int, ...] = ()
+    """For each configured endpoint, the index of its monitor in ``monitors``.
+
+    The Go programs list one monitor per endpoint, in this order (`health-protocol.md`).
+    """
+    names: tuple[tuple[str, ...], ...] = ()
+    """For each monitor, its published names and addresses, to which it may follow redirects.
+
+    Optional.
+    """
+
+    @classmethod
+    def of(
+        cls, loadbalancers: Iterable[LoadBalancer], anchors: Iterable[Monitor] = ()
+    ) -> MonitorList:
+        """Build the list for ``loadbalancers``, followed by any ``anchors`` not already in it."""
+        loadbalancers = tuple(loadbalancers)
+        index: dict[Monitor, int] = {}
+        slots: list[int] = []
+        names: list[dict[str, None]] = []
+        for lb in loadbalancers:
+            for endpoint in lb.endpoints:
+                slot = index.setdefault(endpoint.monitor, len(index))
+                slots.append(slot)
+                if slot == len(names):
+                    names.append({})
+                _add_own_names(names[slot], lb, endpoint)
+        neighbours = _NamesByAddress(loadbalancers)
+        for lb in loadbalancers:
+            for asked in lb.visits.asked:
+                if (slot := index.setdefault(asked.monitor, len(index))) == len(names):
+                    slots.append(slot)
+                    names.append({})
+            for one in lb.removed:
+                if (slot := index.setdefault(one.monitor, len(index))) == len(names):
+                    slots.append(slot)
+                    names.append({})
+                _add_own_names(names[slot], lb, one)
+            for one in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked, *lb.removed):
+                if one.address in neighbours.addresses and one.monitor.protocol in HTTP_PROTOCOLS:
+                    others = neighbours.of(plain_name(lb.name), one.address)
+                    names[index[one.monitor]].update(others)
+        for anchor in anchors:
+            if anchor not in index:
+                slots.append(len(index))
+                names.append({})
+                index[anchor] = len(index)
+        return cls(tuple(index), tuple(slots), tuple(map(tuple, names)))
+
+    @classmethod
+    def union(cls, lists: Iterable[MonitorList]) -> MonitorList:
+        """Merge several lists into one, keeping the order and dropping duplicates."""
+        names: dict[Monitor, dict[str, None]] = {}
+        for one in lists:
+            for i, monitor in enumerate(one.monitors):
+                names.setdefault(monitor, {}).update(dict.fromkeys(one.names_of(i)))
+        return cls(tuple(names), tuple(range(len(names))), tuple(map(tuple, names.values())))
+
+    def names_of(self, index: int) -> tuple[str, ...]:
+        """Return the known published names and addresses of the monitor at ``index``."""
+        return self.names[index] if self.names else ()
+
+    @cached_property
+    def ids(self) -> tuple[str, ...]:
+        """The id of each monitor in messages between agents and members, unique within this list.
+
+        A service check (such as MySQL) has the same `Monitor.id` as a plain TCP check of the same
+        port. If the list has both, the service's name is appended to the id of the service check.
+        Checks that older releases treat as one also get a digest of the settings that differ.
+        """
+        variants = Counter((one.id, one.service) for one in self.monitors)
+        services = Counter(id_ for id_, _ in variants)
+
+        def id_of(one: Monitor) -> str:
+            id_ = f"{one.id}-{one.service}" if one.service and services[one.id] > 1 else one.id
+            login = one.password.source if one.password else one.user
+            if (one.greeting_s or login) and variants[one.id, one.service] > 1:
+                return f"{id_}-{digest_of((one.greeting_s, login), 4).hex()}"
+            return id_
+
+        return tuple(map(id_of, self.monitors))
+
+    @cached_property
+    def index_by_id(self) -> dict[str, int]:
+        return {id_: i for i, id_ in enumerate(self.ids)}
+
+    @cached_property
+    def index_of(self) -> dict[Monitor, int]:
+        return {monitor: i for i, monitor in enumerate(self.monitors)}
+
+    @cached_property
+    def by_host_port(self) -> dict[tuple[str, int], list[Monitor]]:
+        """The monitors grouped by (address, port)."""
+        found: dict[tuple[str, int], list[Monitor]] = {}
+        for monitor in self.monitors:
+            found.setdefault((monitor.host, monitor.port), []).append(monitor)
+        return found
+
+    def __len__(self) -> int:
+        return len(self.monitors)

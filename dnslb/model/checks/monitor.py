@@ -1,0 +1,393 @@
+"""The definition of one health check (a monitor), validated on construction."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cached_property, lru_cache
+from typing import Literal, get_args
+
+from dnslb.errors import InvalidValue
+from dnslb.model.checks.exec_check import EXEC, arguments_of, split_exec_url
+from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
+from dnslb.model.checks.service_protocols import ROLES, SERVICES, Role, Service
+from dnslb.model.cname import CnameCheck, is_target, to_target
+from dnslb.model.fingerprint import digest_of, record
+
+Protocol = Literal["tcp", "http", "https", "dns", "tls", "ping", "exec", "none"]
+
+ProxyVersion = Literal["", "v1", "v2"]
+"""A version of the PROXY protocol, or "" for none."""
+
+PROTOCOLS: tuple[Protocol, ...] = get_args(Protocol)
+_GO_AGENT_PROTOCOLS = frozenset({"tcp", "http", "https", "none"})
+HTTP_PORTS = {"http": 80, "https": 443}
+HTTP_PROTOCOLS = frozenset(HTTP_PORTS)
+TCP_PROTOCOLS = frozenset({"tcp", "http", "https", "tls"})
+"""The protocols whose checks open a TCP connection."""
+TEXT_LENGTH_MAX = 1000
+"""The maximum length of `Monitor.send` and `Monitor.expect_text`."""
+END_OF_INPUT = "\x04"
+"""The value of `Monitor.send` (Ctrl-D) that makes a ``tcp`` check send FIN instead of text."""
+DEFAULT_PATH = "/healthz"
+_URL = re.compile(
+    r"(?P<protocol>[a-z]+)://(?P<host>\[[^\]]*\]|[^/:\[\]]+)(:(?P<port>\d+))?(?P<path>/.*)?"
+)
+_MAYBE_LOGIN = (
+    "invalid endpoint (not shown, because it contains an @ and may include a password): "
+    'expected protocol://address:port; for a login, set user = "NAME" and password = '
+    '"file:PATH" in the [lb."..."] table'
+)
+_PATH = re.compile(r"/[\x21-\x7e]*")
+_QUERY_PATH = re.compile(r"/(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
+_HEADER_VALUE = re.compile(r"[\x21-\x7e]{1,255}")
+
+
+@lru_cache(maxsize=65_536)
+def to_address(text: str) -> str:
+    """Return ``text`` as a canonical IPv4 or IPv6 address, or raise `InvalidValue`."""
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError as e:
+        raise InvalidValue(f"{text!r} is not an IPv4 or IPv6 address") from e
+    if isinstance(address, ipaddress.IPv6Address) and address.scope_id is not None:
+        raise InvalidValue(f"{text!r} has an IPv6 scope id, which cannot be published in DNS")
+    return str(address)
+
+
+def to_host(text: str) -> str:
+    """Return a canonical CNAME target if ``text`` ends with a dot, or else a canonical address."""
+    return to_target(text) if is_target(text) else to_address(text)
+
+
+@lru_cache(maxsize=64)
+def _are_status_ranges(codes: tuple[int, ...]) -> bool:
+    pairs = zip(codes[::2], codes[1::2], strict=False)
+    return bool(codes) and len(codes) % 2 == 0 and all(100 <= a <= b <= 599 for a, b in pairs)
+
+
+@dataclass(frozen=True)
+class Monitor:
+    """The definition of one health check: its target, its schedule and its pass criteria."""
+
+    protocol: Protocol
+    host: str
+    """An address or, in the check of a CNAME target, a host name with its final dot."""
+    port: int
+    """The TCP port; 0 (none) for ``ping``, and optionally for ``exec``."""
+    path: str = ""
+    """The request path for HTTP checks, ``/NAME`` for ``dns``, the command line for ``exec``."""
+    interval_s: float = 1.0
+    timeout_s: float = 1.0
+    host_header: str | None = None
+    """The Host header and TLS server name of HTTP checks; None uses the address."""
+    expect: tuple[int, ...] = (200, 299)
+    """The healthy status codes, as inclusive ranges: (low, high, low, high, ...)."""
+    rise: int = 2
+    """The number of consecutive successes after which an agent votes up."""
+    fall: int = 2
+    """The number of consecutive failures after which an agent votes down."""
+    hold: bool | None = None
+    """Whether to keep an idle connection open between checks; None selects the protocol's default.
+    """
+    http: HttpOptions | None = None
+    """Further HTTP options; None if they all have their defaults."""
+    dead_codes: tuple[int, ...] = ()
+    """The exit codes of an ``exec`` check that count as a failure, in addition to `CRITICAL`."""
+    service: Service | None = None
+    """The application protocol that a ``tcp`` check speaks. With None, the check only opens a
+    connection.
+
+    The service is not part of the monitor's URL, id or fingerprint; see
+    `dnslb.model.checks.service_protocols`.
+    """
+    send: str = ""
+    """The text that a ``tcp`` or ``tls`` check sends after connecting."""
+    expect_text: str = ""
+    """The text that a ``tcp`` or ``tls`` check must receive."""
+    role: Role | None = None
+    """The replication role that a Redis server must have; None accepts any."""
+    password: SourcedValue | None = None
+    """The password with which a Redis check logs in. Its ``source`` also identifies ``user``.
+
+    Without ``role``, it is not part of the id or fingerprint, because older releases ignore it.
+    """
+    proxy_protocol: ProxyVersion = ""
+    """The version of the PROXY protocol header that begins each of the check's connections."""
+    cname: CnameCheck | None = None
+    """The CNAME whose target this monitor checks; None if an address is published."""
+    user: str = ""
+    """The ACL user as whom a Redis check logs in; "" for the default user.
+
+    In the journal, it has the source of the login instead, and ``password`` may be None.
+    """
+    greeting_s: float = 0.0
+    """How long the check may take once it is connected, if that is longer than ``timeout_s``.
+
+    Like ``service``, it is not part of the id or fingerprint.
+    """
+
+    def __post_init__(self) -> None:
+        if self.protocol not in PROTOCOLS:
+            raise InvalidValue(
+                f"unknown protocol {self.protocol!r}: expected one of {', '.join(PROTOCOLS)}"
+            )
+        if to_host(self.host) != self.host:
+            raise InvalidValue(f"{self.host!r} is not in canonical form")
+        if self.protocol == EXEC:
+            arguments_of(self.path, self.host, self.port)
+        self._validate_port()
+        if self.path and self.protocol not in (*HTTP_PROTOCOLS, EXEC, "dns"):
+            raise InvalidValue(f"{self.protocol} checks do not support a path")
+        if (
+            self.path
+            and self.protocol != EXEC
+            and (not _PATH.fullmatch(self.path) or len(self.path) > 1024)
+        ):
+            raise InvalidValue(
+                f"invalid path {self.path[:80]!r}: expected at most 1024 printable ASCII "
+                "characters, starting with / and without spaces"
+            )
+        if not 0.1 <= self.interval_s <= 3600:
+            raise InvalidValue(
+                f"invalid interval {self.interval_s:g}: must be between 0.1 and 3600 seconds"
+            )
+        if not 0.01 <= self.timeout_s <= 60:
+            raise InvalidValue(
+                f"invalid timeout {self.timeout_s:g}: must be between 0.01 and 60 seconds"
+            )
+        if not 0 <= self.greeting_s <= 60:
+            raise InvalidValue(
+                f"invalid greeting time {self.greeting_s:g}: the limit is 60 seconds"
+            )
+        if self.host_header is not None and not _HEADER_VALUE.fullmatch(self.host_header):
+            raise InvalidValue(f"host-header {self.host_header[:80]!r} is not a host name")
+        if not _are_status_ranges(self.expect):
+            raise InvalidValue(f"expect {list(self.expect)} is not a range of HTTP status codes")
+        for key, count in (("rise", self.rise), ("fall", self.fall)):
+            if not 1 <= count <= 100:
+                raise InvalidValue(f"invalid {key} {count}: must be between 1 and 100")
+        if self.hold is None:
+            object.__setattr__(self, "hold", self.holds_by_default)
+        if self.http is not None:
+            if self.protocol not in (*HTTP_PROTOCOLS, "tls"):
+                raise InvalidValue(f"{self.protocol} checks do not support HTTP options")
+            if self.http == HttpOptions():
+                object.__setattr__(self, "http", None)
+        if self.dead_codes and self.protocol != EXEC:
+            raise InvalidValue(f"{self.protocol} checks do not support exit codes")
+        if self.dead_codes and not all(1 <= code <= 255 for code in self.dead_codes):
+            raise InvalidValue(
+                f"invalid dead-codes {list(self.dead_codes)}: each exit code must be between 1 and "
+                "255"
+            )
+        self._validate_exchange()
+
+    def _validate_port(self) -> None:
+        if self.protocol == "ping":
+            if self.port:
+                raise InvalidValue(f"ping checks have no port; remove :{self.port}")
+        elif not (0 if self.protocol == EXEC else 1) <= self.port <= 65535:
+            raise InvalidValue(f"invalid port {self.port}: must be between 1 and 65535")
+
+    def _validate_exchange(self) -> None:
+        if self.protocol == "dns" and self.path and not _QUERY_PATH.fullmatch(self.path):
+            raise InvalidValue(
+                "invalid DNS check: expected the name to query after the slash, got "
+                f"{self.path[:80]!r}"
+            )
+        if self.service is not None and (self.protocol != "tcp" or self.service not in SERVICES):
+            raise InvalidValue(
+                f"{self.protocol} checks do not support the service {self.service!r}"
+            )
+        if self.role is not None and (self.service != "redis" or self.role not in ROLES):
+            raise InvalidValue(f"{self.kind} checks cannot require the role {self.role!r}")
+        if (self.user or self.password) and self.service != "redis":
+            raise InvalidValue("a login requires a Redis check")
+        if self.proxy_protocol and (
+            self.protocol not in TCP_PROTOCOLS or self.proxy_protocol not in get_args(ProxyVersion)
+        ):
+            raise InvalidValue(
+                f"{self.protocol} checks do not support the PROXY protocol {self.proxy_protocol!r}"
+            )
+        if self.has_script:
+            if self.kind not in ("tcp", "tls"):
+                raise InvalidValue(f"{self.kind} checks do not support send or expect-text")
+            if self.send == END_OF_INPUT and self.kind != "tcp":
+                raise InvalidValue(
+                    'send = "\\u0004" works only with tcp checks; this special value '
+                    "half-closes the connection instead of sending text"
+                )
+            if max(len(self.send), len(self.expect_text)) > TEXT_LENGTH_MAX:
+                raise InvalidValue(f"send or expect-text exceeds {TEXT_LENGTH_MAX} characters")
+
+    def __hash__(self) -> int:
+        """Hash only the fields that usually differ; hashing all takes three times as long."""
+        return hash((self.host, self.port, self.path, self.host_header, self.http))
+
+    def fingerprint(self) -> str:
+        """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
+        fields: dict[str, object] = {
+            "protocol": self.protocol,
+            "host": self.host,
+            "port": self.port,
+            "path": self.path,
+            "interval_s": self.interval_s,
+            "timeout_s": self.timeout_s,
+            "host_header": self.host_header,
+            "expect": self.expect,
+            "rise": self.rise,
+            "fall": self.fall,
+        }
+        # The ``hold`` field is omitted, because the releases that have it do not hash it.
+        if self.http is not None:
+            fields["http"] = self.http
+        if self.dead_codes:
+            fields["dead_codes"] = self.dead_codes
+        if self.has_script:
+            fields["script"] = (self.send, self.expect_text)
+        if self.role is not None:
+            fields["role"] = (self.role, self.password)
+        if self.proxy_protocol:
+            fields["proxy_protocol"] = self.proxy_protocol
+        if self.cname is not None:
+            fields["cname"] = self.cname
+        return record("Monitor", fields)
+
+    @classmethod
+    def from_url(
+        cls, url: str, *, may_run: bool = False, may_resolve: bool = False, **options: object
+    ) -> Monitor:
+        """Parse ``protocol://address:port[/path]`` into a monitor, or raise `InvalidValue`.
+
+        ``may_run`` allows ``exec://`` URLs. Never set it for a URL received over the network.
+        ``may_resolve`` allows a host name with a final dot, as the check of a CNAME target has.
+        """
+        read_host = to_host if may_resolve else to_address
+        try:
+            if not url.startswith(f"{EXEC}:"):
+                return cls._from_url(url, read_host, options)
+            if not may_run:
+                raise InvalidValue("exec checks are allowed only in the local configuration")
+            host, port, command = split_exec_url(url)
+            return cls(EXEC, read_host(host), port, command, **options)  # type: ignore[arg-type]
+        except InvalidValue:
+            if "@" in url:
+                # Drop the original exception, whose message may quote a password.
+                raise InvalidValue(_MAYBE_LOGIN) from None
+            raise
+
+    @classmethod
+    def _from_url(
+        cls, url: str, read_host: Callable[[str], str], options: dict[str, object]
+    ) -> Monitor:
+        match = _URL.fullmatch(url)
+        protocol, separator, _ = url.partition("://")
+        if separator and protocol.isalpha() and protocol.lower() not in (*PROTOCOLS, *SERVICES):
+            raise _unknown_protocol(url, protocol)
+        if match is None and protocol == "ping":
+            raise InvalidValue(
+                f"invalid endpoint {url!r}: expected ping://192.0.2.1 or ping://[2001:db8::1]"
+            )
+        if match is None or (match["port"] is None and protocol != "ping"):
+            raise InvalidValue(
+                f"invalid endpoint {url!r}: expected protocol://address:port, such as "
+                "tcp://192.0.2.1:443 or http://[2001:db8::1]:80/ready"
+            )
+        protocol, host = match["protocol"], match["host"]
+        if protocol not in PROTOCOLS:
+            raise _unknown_protocol(url, protocol)
+        if host.startswith("["):
+            host = host[1:-1]
+        return cls(
+            # Use the constant, so that all monitors share one string object.
+            protocol=PROTOCOLS[PROTOCOLS.index(protocol)],
+            host=read_host(host),
+            port=int((match["port"] or "0")[:6]),
+            path=match["path"] or "",
+            **options,  # type: ignore[arg-type]
+        )
+
+    @property
+    def kind(self) -> Protocol | Service:
+        """The type of the check: its service if it has one, otherwise its protocol."""
+        return self.service or self.protocol
+
+    @property
+    def limit_s(self) -> float:
+        """The time limit of a check whose connection the server has accepted."""
+        return max(self.timeout_s, self.greeting_s)
+
+    @property
+    def has_script(self) -> bool:
+        """Whether ``send`` or ``expect_text`` is set."""
+        return bool(self.send or self.expect_text)
+
+    @property
+    def client_certificate(self) -> ClientCertificate | None:
+        return None if self.http is None else self.http.client_certificate
+
+    @property
+    def holds_by_default(self) -> bool:
+        return self.protocol in HTTP_PROTOCOLS
+
+    @property
+    def host_port(self) -> str:
+        """The target as ``192.0.2.1:80`` or ``[2001:db8::1]:80``."""
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{host}:{self.port}" if self.port else host
+
+    @property
+    def arguments(self) -> tuple[str, ...]:
+        """The argument vector of an ``exec`` check, starting with the program."""
+        return arguments_of(self.path, self.host, self.port)
+
+    @cached_property
+    def url(self) -> str:
+        """The monitor's URL, by which it is shown to operators."""
+        return f"{self.protocol}://{self.host_port}{self.path}"
+
+    @cached_property
+    def id(self) -> str:
+        """The monitor's id in the agent protocol: twelve hex digits of a hash of all fields."""
+        first = (self.url, self.interval_s, self.timeout_s, self.host_header, self.expect)
+        # Hash newer fields only if they are set, so that ids match those of older releases.
+        held = () if self.hold == self.holds_by_default else (self.hold,)
+        http = () if self.http is None else (self.http,)
+        dead = (self.dead_codes,) if self.dead_codes else ()
+        script = (self.send, self.expect_text) if self.has_script else ()
+        role = () if self.role is None else ((self.role, self.password),)
+        proxy = (self.proxy_protocol,) if self.proxy_protocol else ()
+        cname = () if self.cname is None else (self.cname,)
+        newer = (*held, *http, *dead, *script, *role, *proxy, *cname)
+        return digest_of((*first, self.rise, self.fall, *newer), 6).hex()
+
+    @property
+    def is_go_compatible(self) -> bool:
+        """Whether the Go healthagent can parse this monitor and would run the same check."""
+        return (
+            ":" not in self.host
+            and self.protocol in _GO_AGENT_PROTOCOLS
+            and self.path in ("", DEFAULT_PATH)
+            and self.host_header is None
+            and self.expect == (200, 299)
+            and self.http is None
+            and not self.has_script
+            and self.role is None
+            and not self.proxy_protocol
+            and self.cname is None
+        )
+
+    @property
+    def plain_url(self) -> str:
+        """The URL in the form that the Go healthagent expects: ``protocol://ipv4:port``."""
+        return f"{self.protocol}://{self.host_port}"
+
+
+def _unknown_protocol(url: str, protocol: str) -> InvalidValue:
+    return InvalidValue(
+        f"invalid endpoint {url!r}: unknown protocol {protocol!r}; expected one of "
+        f"{', '.join(PROTOCOLS)}"
+    )

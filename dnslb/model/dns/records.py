@@ -1,0 +1,518 @@
+"""DNS records: as read from a provider, planned changes to them, and the results of writes."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Literal, NamedTuple
+
+from dnslb.errors import InvalidValue, PlanRefused
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.cname import CNAME, MANAGED_RTYPES
+from dnslb.model.dns.rate_limit import CallLimits
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.wildcards import Wildcard
+from dnslb.model.election.lease import FencingToken
+from dnslb.model.fingerprint import fingerprint, record
+from dnslb.model.names import is_within
+
+
+class RRsetKey(NamedTuple):
+    """The normalized DNS name and the record type that identify an RRset."""
+
+    name: str
+    rtype: str
+
+    def __str__(self) -> str:
+        return f"{self.name} {self.rtype}"
+
+    def fingerprint(self) -> str:
+        """Return the text that the ids of plans and changes hash."""
+        return record("RRsetKey", {"name": self.name, "rtype": self.rtype})
+
+
+@dataclass(frozen=True, slots=True)
+class RRset:
+    """All records of one name and type: A, AAAA or CNAME."""
+
+    key: RRsetKey
+    ttl: int
+    values: tuple[str, ...]
+    """The addresses, canonical and sorted; for a CNAME, its one target (`dnslb.model.cname`)."""
+    basis: object = field(default=None, compare=False, repr=False)
+    """Opaque provider data from the read, passed back with a write to detect concurrent changes."""
+
+
+RecordAttributes = tuple[tuple[str, str], ...]
+"""The value of each record of an RRset, paired with what else the service stores for that record.
+
+The attributes, such as a comment, are text in the provider's own format.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class ZoneReading:
+    """The A, AAAA and CNAME records that a provider read at ``names`` in one zone.
+
+    A missing record is *known* not to exist, because a provider that is unsure raises an error.
+    """
+
+    zone: str
+    names: frozenset[str]
+    rrsets: Mapping[RRsetKey, RRset]
+    cnames: Mapping[str, str] = field(default_factory=dict)
+    """The target, without the final dot, of each name that is a CNAME or a provider's alias.
+
+    A CNAME that dnslb could replace is also in ``rrsets``.
+    """
+    basis: object = field(default=None, compare=False, repr=False)
+    """Opaque provider data that identifies this version of the zone, such as a file digest or
+    serial.
+    """
+    hidden: frozenset[str] = frozenset()
+    """Names that the server serves from another zone, so that their records in this zone are
+    unknown.
+    """
+    shows_marker: bool = False
+    """Whether the read included the ownership marker."""
+    marker: FencingToken | None = None
+    """The fencing token in the marker if ``shows_marker``; None if it holds no valid token."""
+    serial_fell: bool = False
+    """Whether the serial has decreased.
+
+    Secondaries ignore the zone until a write raises it again.
+    """
+    blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
+    """The result of the readiness check: the RRsets at ``names`` that could not fail over."""
+    wildcards: Mapping[str, Wildcard] = field(default_factory=dict)
+    """For each of ``names`` that does not exist, the wildcard that answers for it, if one does."""
+    proxied: frozenset[str] = frozenset()
+    """The names for which the name servers return the service's proxy, so that no DNS query can
+    verify their records."""
+    is_proxy_paused: bool = False
+    """Whether the name servers return the records of the ``proxied`` names after all."""
+    attributes: Mapping[RRsetKey, RecordAttributes] = field(default_factory=dict)
+    """The attributes of the records in ``rrsets``, if the service has any."""
+    calls: int = 1
+    """The number of API calls that this read charged to `Capabilities.call_limits`."""
+    needs_test_write: bool = False
+    """Whether the provider requests a no-op write (`Change.renews`) to test its servers."""
+
+
+_SERIAL_HALF_RANGE = 1 << 31
+_SERIAL_RANGE = 1 << 32
+
+
+def serial_distance(before: int, after: int) -> int:
+    """Return how far zone serial ``after`` is ahead of ``before``; negative if it is behind.
+
+    Serials have 32 bits and wrap around (RFC 1982). The order of two serials exactly half the range
+    apart is undefined; ``after`` then counts as behind, so that nothing waits for it.
+    """
+    ahead = (after - before) % _SERIAL_RANGE
+    return ahead if ahead < _SERIAL_HALF_RANGE else ahead - _SERIAL_RANGE
+
+
+def is_newer_serial(serial: int, than: int) -> bool:
+    return serial_distance(than, serial) > 0
+
+
+Cause = Literal["health", "operator", "configuration", "drift", "release"]
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A planned change of one RRset from ``before`` (None: absent) to ``after`` (None: deleted)."""
+
+    key: RRsetKey
+    before: RRset | None
+    after: RRset | None
+    reason: str
+    cause: Cause
+    empties_because: str | None = None
+    """Why the RRset may be deleted. `Plan.check` rejects a deletion that gives no reason."""
+    renews: bool = False
+    """Whether the RRset is rewritten unchanged, to increment the zone's serial or as a test write.
+    """
+    proxied: bool | None = None
+    """Whether new records must be behind the service's proxy; None leaves that to the provider.
+
+    A name that is proxied at the time of the write stays proxied in any case.
+    """
+    attributes: RecordAttributes = field(default=(), compare=False, repr=False)
+    """The last known attributes of the RRset's records, to restore those that are added again."""
+
+    @property
+    def added(self) -> tuple[str, ...]:
+        return _minus(self.after, self.before)
+
+    @property
+    def withdrawn(self) -> tuple[str, ...]:
+        return _minus(self.before, self.after)
+
+    def is_applied_in(self, standing: RRset | None) -> bool:
+        """Return whether this change has taken effect, given the RRset ``standing`` that is now in
+        DNS.
+        """
+        values = standing.values if standing else ()
+        return values == (self.after.values if self.after else ()) and standing != self.before
+
+
+def _minus(left: RRset | None, right: RRset | None) -> tuple[str, ...]:
+    gone = set(right.values) if right else set()
+    return tuple(v for v in (left.values if left else ()) if v not in gone)
+
+
+@dataclass(frozen=True)
+class Plan:
+    """A batch of changes that are written to one zone together."""
+
+    zone: str
+    changes: tuple[Change, ...]
+    term: int
+    """The term of the lease under which the plan was made."""
+    basis: object = None
+    """The version of the zone that the plan was made for (`ZoneReading.basis`).
+
+    Providers that compare whole zones use it to detect a concurrent change.
+    """
+    made_boot: float = field(default=math.inf, compare=False, repr=False)
+    """When the plan was made, on the boot clock; infinite if unknown."""
+
+    @cached_property
+    def id(self) -> str:
+        """The plan's id: eight hex digits of a hash, so identical changes have the same id."""
+        digest = hashlib.blake2b(self.zone.encode(), digest_size=4)
+        for change in self.changes:
+            before, after = change.before, change.after
+            shown = (change.key, before and before.values, after and (after.ttl, after.values))
+            digest.update(fingerprint(shown).encode())
+        return digest.hexdigest()
+
+    def check(self, owned: Collection[str]) -> None:
+        """Validate the plan just before it is sent, or raise `PlanRefused`.
+
+        Every change must be to an ``owned`` name within the zone, have valid addresses, and give a
+        reason if it deletes an RRset. A CNAME has one target and is never written together with
+        addresses at its name: servers ignore half of such an update, yet report success.
+        """
+        keys = [change.key for change in self.changes]
+        if len(set(keys)) != len(keys):
+            raise PlanRefused(f"the plan for {self.zone} lists an RRset twice")
+        aliased = {key.name for key in keys if key.rtype == CNAME}
+        for change in self.changes:
+            self._check_change(change, owned)
+            if change.key.rtype != CNAME and change.key.name in aliased:
+                raise PlanRefused(
+                    f"the plan for {self.zone} changes both the CNAME and the addresses of "
+                    f"{change.key.name}"
+                )
+
+    def _check_change(self, change: Change, owned: Collection[str]) -> None:
+        key = change.key
+        if key.name not in owned:
+            raise PlanRefused(
+                f"the plan for {self.zone} changes {key}, which dnslb does not manage"
+            )
+        if not is_within(key.name, self.zone):
+            raise PlanRefused(f"the plan for {self.zone} changes {key}, which is outside the zone")
+        if key.rtype not in MANAGED_RTYPES:
+            raise PlanRefused(
+                f"the plan for {self.zone} changes {key}, which is not an A, AAAA or CNAME record"
+            )
+        if key.rtype == CNAME and change.after is not None:
+            # A service with a proxy serves addresses for a proxied CNAME, even at the apex.
+            if key.name == self.zone and not (change.proxied or change.before):
+                raise PlanRefused(f"the plan for {self.zone} puts a CNAME at the zone apex")
+            if len(change.after.values) != 1:
+                raise PlanRefused(f"the plan for {self.zone} needs exactly one target for {key}")
+        if change.before == change.after and not change.renews:
+            raise PlanRefused(f"the plan for {self.zone} contains a no-op change for {key}")
+        if change.after is None:
+            if not change.empties_because:
+                raise PlanRefused(
+                    f"the plan for {self.zone} would delete all records of {key} without a reason"
+                )
+        elif not change.after.values or any(rtype_of(v) != key.rtype for v in change.after.values):
+            raise PlanRefused(
+                f"the plan for {self.zone} has missing or invalid addresses for {key}"
+            )
+
+
+FailureKind = Literal["temporary", "refused", "conflict", "unknown", "unmarked", "fenced", "gated"]
+
+
+@dataclass(frozen=True, slots=True)
+class WriteReceipt:
+    """A provider's confirmation that it has accepted a plan."""
+
+    rrsets: tuple[RRset, ...] = ()
+    """The records as written, with their new ``basis``."""
+    basis: object = None
+    """The provider's opaque version of the zone after this write; see `ZoneReading.basis`."""
+    notices: tuple[str, ...] = ()
+    """Non-fatal problems, such as a failed reload command."""
+    proxied: frozenset[str] = frozenset()
+    """The written names that are proxied now."""
+    attributes: Mapping[RRsetKey, RecordAttributes] = field(default_factory=dict)
+    """The attributes of the written RRsets' records, including those that the write removed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rollback:
+    """The rollback of a change that the provider accepted but the name servers reject."""
+
+    undo: Plan
+    """The plan that resets the provider's records to those that the name servers still serve."""
+    sentence: str
+
+
+@dataclass(frozen=True, slots=True)
+class OldTtl:
+    """How long resolvers may cache responses from before dnslb lowered an RRset's TTL."""
+
+    served_ttl: int = 0
+    """The old TTL while a name server may still serve it; otherwise 0."""
+    until_wall: float = 0.0
+    """When the old TTLs that are no longer served run out."""
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """The reason why a provider read or write failed."""
+
+    kind: FailureKind
+    """The class of failure.
+
+    ``gated``: not sent, because the lease may have been lost. ``unmarked``: the zone's ownership
+    marker must be rewritten first.
+    """
+    sentence: str
+    retry_after_s: float | None = None
+    jitter: float = 0.5
+    """A random number in [0, 1) that adds jitter to the retry delay.
+
+    The task that called the provider generates it, because the controller must stay deterministic.
+    """
+    refused_s_max: float | None = None
+    """The longest delay before a rejected request is retried; see `Capabilities.refused_s_max`."""
+    silent_server: str = ""
+    """Host and port of the DNS server, if the cause is that it does not respond."""
+
+
+@dataclass(frozen=True, slots=True)
+class AdvisedFailure(Failure):
+    """A failure with its own next step, which only words an alert and is not journaled."""
+
+    next_step: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class WriteOutcome:
+    plan: Plan
+    result: WriteReceipt | Failure
+    took_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class ReadOutcome:
+    zone: str
+    result: ZoneReading | Failure
+
+
+class SerialComparison(NamedTuple):
+    """The SOA serial that one name server returns for a zone, and the newest known one."""
+
+    answers: int
+    newest: int
+    at: str
+    """The source of the ``newest`` SOA serial: another name server, or the zone file."""
+
+
+class ServerSerial(NamedTuple):
+    """The result of querying one name server for a zone's SOA serial."""
+
+    server: str
+    """The server's display name."""
+    address: str
+    serial: int | None
+    """The serial; None if there was no usable response."""
+    sentence: str
+    """A description of the result, worded to follow the server's name."""
+    speaks: bool = True
+    """Whether the server responded at all."""
+
+
+class ServedText(NamedTuple):
+    """The TXT records that one authoritative server returns for a name."""
+
+    serial: int
+    """The zone's SOA serial at that server."""
+    texts: tuple[str, ...]
+    is_guessed: bool
+    """Whether the server was not listed in `--verify-servers`, so it may host an unrelated zone."""
+
+
+LOAD_S_MIN = 90.0
+"""The minimum time allowed for a server to reload a zone file by itself.
+
+CoreDNS polls every 60 s.
+"""
+
+
+class ExpectedRRset(NamedTuple):
+    """An RRset that all name servers are expected to return."""
+
+    key: RRsetKey
+    rrset: RRset | None
+    """The RRset as the provider accepted it; None if it was deleted."""
+    plan_id: str | None
+    """The plan that wrote the RRset; None if it was only read after the lease was acquired."""
+    applied_mono: float
+    applied_wall: float
+
+    def is_met_by(self, values: Collection[str], ttl: int) -> bool:
+        """Return whether a response with these canonical addresses and TTL matches the expectation.
+
+        Order is ignored. A lower TTL also matches, because some servers count it down.
+        """
+        if self.rrset is None:
+            return not values
+        return ttl <= self.rrset.ttl and frozenset(values) == frozenset(self.rrset.values)
+
+
+@dataclass(frozen=True, slots=True)
+class ServerLag:
+    """A name server that does not yet return a change that the provider has accepted."""
+
+    server: str
+    """The server's display name, such as ``ns1.example.org (192.0.2.53)``."""
+    silent: bool
+    """True if the server gives no usable response (see ``sentence``); False if it returns other
+    records.
+    """
+    sentence: str
+    names: tuple[str, ...]
+    """The first few of the ``count`` RRsets that are not up to date on the server."""
+    count: int
+    since_wall: float
+    """When the provider accepted the oldest change that this name server still lacks."""
+    overdue: bool
+    """Whether the lag exceeds `--verify-timeout`."""
+    other_view: bool = False
+    """Whether the server seems to serve another DNS view (split horizon).
+
+    The evidence is that its response matches the primary's response to a query without the TSIG
+    key.
+    """
+    serials: SerialComparison | None = None
+    """This name server's SOA serial and the zone's newest known serial; None until they have been
+    compared.
+    """
+    is_fault: bool = True
+    """Whether the operator must act once the lag is ``overdue``."""
+    is_here: bool = False
+    """Whether this name server runs on dnslb's machine, and no other server on that machine has the
+    change.
+    """
+    rcode: str = ""
+    """The DNS response code, if the server responds but the response is unusable."""
+
+
+class ConfirmedRRset(NamedTuple):
+    """An RRset that all queried name servers return, ``took_s`` seconds after it was applied."""
+
+    expected: ExpectedRRset
+    took_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class VerificationReport:
+    """The verifier's report on what the name servers of one zone return."""
+
+    zone: str
+    seen: tuple[ConfirmedRRset, ...] = ()
+    """The RRsets that all name servers have started to return since the previous report.
+
+    Unlike this field, the report's other fields describe the complete current state.
+    """
+    lagging: tuple[ServerLag, ...] = ()
+    unverified: str | None = None
+    """Why no name server can be queried; None if at least one can."""
+    unasked: tuple[str, ...] = ()
+    """The name servers that cannot be queried from this machine, each with the reason.
+
+    The other fields of the report do not take these servers into account.
+    """
+    answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
+    """For each RRset on which a name server lags, the union of the addresses that the servers
+    return.
+
+    At most `ANSWERED_MAX` RRsets are listed.
+    """
+    silent: bool = False
+    """Whether no name server gives a usable response, so that it is unknown what
+    clients receive.
+    """
+    not_serving: tuple[str, ...] = ()
+    """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
+    queried: tuple[str, ...] | None = field(default=None, compare=False)
+    """The name servers that are being queried; None if unknown, as in a replay.
+
+    It only words a log entry, so it is not journaled, and a change in it alone is not reported.
+    """
+
+
+ANSWERED_MAX = 100
+
+
+PAUSE_S_MAX = 1.0
+"""The longest pause between two writes to one zone, unless `--zone-sync-interval-upload` is set."""
+
+
+@dataclass(frozen=True, slots=True)
+class Capabilities:
+    """The features and limits of a DNS provider.
+
+    The rest of dnslb checks these instead of the provider's type.
+    """
+
+    fenced: bool = False
+    """Whether every write checks the fencing token atomically."""
+    marked: bool = False
+    """Whether zones have an ownership marker, which is taken before a zone is read."""
+    shared: bool = False
+    """Whether other instances can write to the same zones."""
+    batch_max: int = 1000
+    """The maximum number of changes in one write."""
+    ttl_min: int = 1
+    """The lowest TTL that the provider accepts, in seconds."""
+    calls_per_s: float | None = None
+    """The allowed rate of API calls; None if unlimited."""
+    write_s_max: float = 0.0
+    """The longest time for which a write can remain in flight after its sender has crashed."""
+    verifiable: bool = False
+    """Whether changes can be verified by querying the authoritative name servers."""
+    pause_s: float = 1.0
+    """The minimum time between two writes to one zone; grows to `PAUSE_S_MAX` while changes
+    continue.
+    """
+    refused_s_max: float | None = None
+    """The longest delay before a rejected request is retried, for providers where retries are
+    cheap.
+    """
+    call_limits: CallLimits | None = None
+    """The service's rate limits, of which routine calls use at most half; None without any."""
+    probes_rrsets: bool = False
+    """Whether a read checks the write permission for each RRset, including ones that do not exist
+    yet.
+    """
+
+    def __post_init__(self) -> None:
+        if self.fenced and not self.marked:
+            raise InvalidValue(
+                "a provider that supports fencing must also keep an ownership marker"
+            )

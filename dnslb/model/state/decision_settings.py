@@ -1,0 +1,288 @@
+"""The part of the configuration that the controller's decisions depend on."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import islice
+from typing import TYPE_CHECKING, Literal
+
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.auto_checks import AutoChecks, ExpansionCache, with_auto_checks
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.balancers.merge_discovered_endpoints import (
+    DiscoveredTargets,
+    EndpointCache,
+    with_discovered_endpoints,
+)
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.balancers.provider_suffix_rules import Naming, naming_for
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import Capabilities
+from dnslb.model.fingerprint import record
+from dnslb.model.names import of_closest_zone, plain_name, provider_in, qualify_name
+
+# Import these only for type checking, so that `dnslb check` does not load msgspec.
+if TYPE_CHECKING:
+    from dnslb.model.state.stored_state import Member
+
+DriftPolicy = Literal["restore", "report", "hold"]
+DRIFT_POLICIES: tuple[DriftPolicy, ...] = ("restore", "report", "hold")
+AGENTS_MAX = 99
+
+
+@dataclass(frozen=True, slots=True)
+class GuardSettings:
+    """The global withdrawal limit, which applies across all load balancers."""
+
+    max_withdraw_total: float = 0.5
+    """The fraction of all published addresses that may be withdrawn within ``window_s``."""
+    window_s: float = 60.0
+    total_from: int = 10
+    """The minimum number of published addresses for the limit to apply."""
+
+    def __post_init__(self) -> None:
+        if not 0 <= self.max_withdraw_total <= 1:
+            raise InvalidValue("max-withdraw-total must be between 0% and 100%")
+        if not 1 <= self.window_s <= 86400:
+            raise InvalidValue("window must be between 1 and 86400 seconds")
+
+    def fingerprint(self) -> str:
+        """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
+        fields = {
+            "max_withdraw_total": self.max_withdraw_total,
+            "window_s": self.window_s,
+            "total_from": self.total_from,
+        }
+        return record("GuardSettings", fields)
+
+
+@dataclass(frozen=True, slots=True)
+class ProviderSettings:
+    """The settings of one DNS provider."""
+
+    kind: str
+    name: str = ""
+    """The name of the provider's table in the configuration; "" for a single, unnamed provider."""
+    zones: tuple[str, ...] = ()
+    """The provider's zones, including subzones; if empty, all zones that no other provider lists.
+    """
+    capabilities: Capabilities = Capabilities()
+    unverified: str | None = "verification is off"
+    """Why changes are not verified against the name servers; None if they are."""
+    place: str = ""
+    """A digest of the owner id and of the server or account that this provider writes to.
+
+    The stored list of records that dnslb owns is valid only as long as this digest stays the same.
+    """
+    guesses: bool = False
+    """Whether the verifier has to guess which name servers to query."""
+
+
+NO_PROVIDER = ProviderSettings("")
+"""Placeholder for names that belong to no provider, and are therefore never written."""
+
+
+@dataclass(frozen=True)
+class Settings:
+    """All settings that the controller's decisions depend on."""
+
+    loadbalancers: tuple[LoadBalancer, ...] = ()
+    agents: tuple[str, ...] = ()
+    local_agent: str | None = None
+    """The name of this instance's built-in agent, or None if it is disabled.
+
+    This agent shares the daemon's event loop, so a stall of that loop makes its results unreliable.
+    """
+    report_max_age_s: float = 45.0
+    guard: GuardSettings = field(default_factory=GuardSettings)
+    adopt_existing: bool = False
+    drift: DriftPolicy = "restore"
+    upload_interval_s: float | None = None
+    """The minimum time between two writes to one zone; None uses the provider's default."""
+    download_interval_s: float = 300.0
+    providers: tuple[ProviderSettings, ...] = ()
+    """The DNS providers to write to. Without any, health states are only displayed."""
+    dry_run: bool = False
+    keeps_monitor_list: bool = False
+    """Whether the lease holder must write the monitor list to an external store for the agents."""
+    digest: str = ""
+    """A digest of the settings that must match on all cluster members; "" for a single instance."""
+    owner_id: str = ""
+    """The id that identifies this installation in ownership markers."""
+    anchors: tuple[Monitor, ...] = ()
+    """Reference checks. An agent that fails all of them has a network problem and loses its vote.
+    """
+    warn_below: int | float = 0
+    """A failed endpoint raises a warning if fewer than this many endpoints of its load balancer are
+    up.
+
+    A float is a fraction of the endpoints.
+    """
+    unlisted: str = ""
+    """This instance's name if no agent can report because ``agents`` does not list this instance;
+    otherwise "".
+    """
+    naming: Naming = field(default_factory=dict)
+    """For each zone, the provider whose names have no ``@provider`` suffix; if empty, the zone's
+    only provider.
+    """
+
+    def __post_init__(self) -> None:
+        if len(self.by_name) != len(self.loadbalancers):
+            names = [lb.name for lb in self.loadbalancers]
+            twice = next(name for name in names if names.count(name) > 1)
+            raise InvalidValue(f"load balancer {twice} is configured twice")
+        if len(set(self.agents)) != len(self.agents):
+            raise InvalidValue("an agent is configured twice")
+        if len(self.agents) > AGENTS_MAX:
+            raise InvalidValue(f"more than {AGENTS_MAX} agents are configured")
+        if self.drift not in DRIFT_POLICIES:
+            raise InvalidValue(
+                f"invalid drift {self.drift!r}: expected one of {', '.join(DRIFT_POLICIES)}"
+            )
+
+    def with_discovered(self, found: DiscoveredTargets, ways: AutoChecks) -> Settings:
+        """Return these settings with discovered endpoints and auto-detected checks added."""
+        lbs = with_auto_checks(
+            with_discovered_endpoints(self.loadbalancers, found, self._endpoint_cache),
+            ways,
+            self._expansion_cache,
+        )
+        return self if lbs is self.loadbalancers else replace(self, loadbalancers=lbs)
+
+    @cached_property
+    def _endpoint_cache(self) -> EndpointCache:
+        return {}
+
+    @cached_property
+    def _expansion_cache(self) -> ExpansionCache:
+        return {}
+
+    @cached_property
+    def monitors(self) -> MonitorList:
+        return MonitorList.of(self.loadbalancers, self.anchors)
+
+    @cached_property
+    def indexes(self) -> tuple[tuple[int, ...], ...]:
+        """For each load balancer, the indexes of its endpoints' monitors in `monitors`."""
+        slots = iter(self.monitors.slots)
+        return tuple([tuple(islice(slots, len(lb.endpoints))) for lb in self.loadbalancers])
+
+    @cached_property
+    def by_name(self) -> dict[str, LoadBalancer]:
+        return {lb.name: lb for lb in self.loadbalancers}
+
+    @cached_property
+    def loadbalancers_by_monitor(self) -> Mapping[Monitor, list[LoadBalancer]]:
+        found: dict[Monitor, list[LoadBalancer]] = {}
+        for lb in self.loadbalancers:
+            for one in lb.endpoints:
+                found.setdefault(one.monitor, []).append(lb)
+        return found
+
+    @cached_property
+    def site_sizes(self) -> Mapping[str, int]:
+        """The number of addresses per site; empty if sites are unused.
+
+        Addresses that have no site are counted under "".
+        """
+        sizes = Counter(lb.sites.get(a, "") for lb in self.loadbalancers for a in lb.addresses)
+        return sizes if sizes.keys() - {""} else {}
+
+    def site_of(self, member: Member) -> str:
+        """Return the site of a (load balancer, address) pair, or "" if it has none."""
+        lb = self.by_name.get(member[0])
+        return "" if lb is None else lb.sites.get(member[1], "")
+
+    def with_provider_naming(self, before: Naming, places: Mapping[str, str]) -> Settings:
+        """Return these settings with an ``@provider`` suffix on the load balancer names that need
+        one.
+
+        The suffix is needed if several providers host a zone; see
+        `dnslb.model.balancers.provider_suffix_rules`. ``before`` and ``places`` are the ``naming``
+        and ``places`` of the stored checkpoint.
+        """
+        has_tables = any(one.name for one in self.providers)
+        naming = naming_for(self._providers_by_zone, before, places) if has_tables else {}
+        if naming == self.naming:
+            return self
+        named = replace(self, loadbalancers=(), naming=naming)
+        lbs = self.loadbalancers
+        if any(one.is_final for one in (*naming.values(), *self.naming.values())):
+            lbs = tuple(named._qualify_name(lb, self.provider_of(lb.name)) for lb in lbs)
+        return replace(named, loadbalancers=lbs)
+
+    def _qualify_name(self, lb: LoadBalancer, provider: ProviderSettings) -> LoadBalancer:
+        if provider is NO_PROVIDER:
+            return lb
+        name = plain_name(lb.name)
+        if self.provider_of(name) is not provider:
+            name = qualify_name(name, provider.name)
+        return lb if name == lb.name else replace(lb, name=name)
+
+    @cached_property
+    def _providers_by_zone(self) -> dict[str, list[ProviderSettings]]:
+        """The providers of each zone; the key "" covers all zones that are not listed."""
+        keepers: dict[str, list[ProviderSettings]] = {}
+        for one in self.providers:
+            for zone in one.zones or ("",):
+                keepers.setdefault(zone, []).append(one)
+        return keepers
+
+    @cached_property
+    def _holders(self) -> dict[str, ProviderSettings]:
+        """For each zone, the provider whose names have no ``@provider`` suffix."""
+        holders = {}
+        for zone in {*self._providers_by_zone, *self.naming}:
+            keepers = of_closest_zone(zone, self._providers_by_zone) or []
+            if (holder := of_closest_zone(zone, self.naming)) is not None:
+                keepers = [one for one in keepers if one.name == holder.provider]
+            holders[zone] = keepers[0] if len(keepers) == 1 else NO_PROVIDER
+        return holders
+
+    def provider_of(self, name: str) -> ProviderSettings:
+        """Return the provider responsible for a zone or name, or `NO_PROVIDER`.
+
+        The result follows from the configuration alone, without querying a provider. Each record
+        set has exactly one valid spelling: if ``name`` without a suffix belongs to a provider, then
+        ``name@provider`` for that provider gives `NO_PROVIDER`.
+        """
+        if not self.are_zones_shared_out and "@" not in name:
+            return self.providers[0]
+        plain = plain_name(name)
+        holder = of_closest_zone(plain, self._holders) or NO_PROVIDER
+        if not (said := provider_in(name)):
+            return holder
+        keepers = of_closest_zone(plain, self._providers_by_zone) or ()
+        return next((one for one in keepers if one.name == said != holder.name), NO_PROVIDER)
+
+    def display_name(self, lb: str, subject: str) -> str:
+        """Name an override's subject in messages; one that is not configured keeps its id."""
+        names = self.by_name[lb].display_names if lb in self.by_name else {}
+        return names.get(subject) or subject.removesuffix(".")
+
+    def unambiguous_name(self, name: str) -> str:
+        """Return ``name`` in the form that selects only its own provider in an operator command."""
+        provider = self.provider_of(name).name
+        is_shared = provider and self.has_several_providers(name)
+        return qualify_name(plain_name(name), provider) if is_shared else name
+
+    def has_several_providers(self, zone: str) -> bool:
+        """Return whether more than one provider hosts ``zone``."""
+        return len(of_closest_zone(plain_name(zone), self._providers_by_zone) or ()) > 1
+
+    @cached_property
+    def are_zones_shared_out(self) -> bool:
+        """Whether a zone's provider has to be looked up.
+
+        False if one default provider hosts all zones.
+        """
+        return any(one.name or one.zones for one in self.providers) or len(self.providers) != 1
+
+    @property
+    def quorum(self) -> int:
+        """The number of agents that forms a majority."""
+        return len(self.agents) // 2 + 1

@@ -1,0 +1,262 @@
+"""The persistent state that survives restarts and leader changes.
+
+It holds ages instead of monotonic instants, which are meaningless in another process. The loader
+adds the time that has passed since the state was composed (`safety.md` 5.6).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+from msgspec import UNSET, UnsetType
+
+from dnslb.model.balancers.auto_checks import AutoChecks, StoredAutoCheck
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.balancers.provider_suffix_rules import Naming, ZoneHolder
+from dnslb.model.dns.records import OldTtl, RecordAttributes, RRsetKey
+from dnslb.model.operator_commands import OperatorChange, OperatorState
+from dnslb.model.state.notified_incidents import Incident
+
+EARLIER_MAX = 4
+"""The maximum number of earlier unconfirmed writes that are remembered per RRset."""
+Member = tuple[str, str]
+"""A published address: (load balancer, address)."""
+
+
+@dataclass(frozen=True, slots=True)
+class OwnedRRset:
+    """The stored state of an RRset that dnslb manages.
+
+    An empty tuple of addresses means that the RRset is known not to exist.
+    """
+
+    zone: str
+    ttl: int
+    values: tuple[str, ...]
+    """The addresses that were last written or adopted."""
+    intended: tuple[str, ...] | None = None
+    """The addresses of a write that was about to be sent and is not yet confirmed."""
+    earlier: tuple[tuple[str, ...], ...] = ()
+    """The address sets that may be in DNS because of earlier writes whose outcome is unknown."""
+    asked_ttl: int | UnsetType = UNSET
+    """The TTL that dnslb requested, if the provider stored a different one (``ttl``).
+
+    If the provider accepted the requested TTL, this field is omitted from the stored state.
+    Releases before 0.4.0 ignore it.
+    """
+    proxied: bool | UnsetType = UNSET
+    """True if the name is behind the DNS service's proxy; otherwise omitted from the stored state.
+
+    The service loses this setting when the name's records are deleted, so dnslb needs it to restore
+    them. Releases before 0.4.0 ignore it.
+    """
+    attributes: RecordAttributes | UnsetType = UNSET
+    """The attributes of the present and the withdrawn records; omitted if there are none."""
+    old_ttl: OldTtl | UnsetType = UNSET
+    """Omitted unless dnslb has lowered the TTL. Releases before 0.4.0 ignore it."""
+    empty_sources: tuple[str, ...] | UnsetType = UNSET
+    """The discovery sources that had no result while something else listed all of these addresses.
+
+    They do not keep a removed address in DNS (`safety.md` 3.11). Omitted if there are none.
+    Releases before 0.4.0 ignore it.
+    """
+
+    @property
+    def newest(self) -> tuple[str, ...]:
+        """The addresses in DNS, assuming that the latest write succeeded."""
+        return self.values if self.intended is None else self.intended
+
+    @property
+    def possible_values(self) -> tuple[tuple[str, ...], ...]:
+        """Every set of addresses that our own writes may have left in DNS."""
+        intended = () if self.intended is None else (self.intended,)
+        return (self.values, *intended, *self.earlier)
+
+
+@dataclass(frozen=True, slots=True)
+class WithdrawalWindow:
+    """The current time window of the withdrawal limit."""
+
+    age_s: float
+    base: Mapping[str, int]
+    """The number of addresses that each load balancer had published when the window opened."""
+    withdrawn: frozenset[Member] = frozenset()
+    """The addresses withdrawn since the window opened."""
+
+
+@dataclass(frozen=True, slots=True)
+class HeldWithdrawals:
+    """The withdrawals from one RRset that are held for approval."""
+
+    episode: int
+    """The sequence number of this hold period.
+
+    A hold period lasts until the RRset has no held withdrawals left.
+    """
+    age_s: float
+    addresses: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Flaps:
+    """The flap damping state of one address."""
+
+    count: int
+    """The number of flaps that still lengthen the wait before the address is republished."""
+    returned_age_s: float | None
+    """Seconds since the last recovery."""
+    changed_age_s: float
+    """Seconds since the last flap, failure or halving of ``count``."""
+    failures: int = 0
+    """The number of times that the address failed in the last hour.
+
+    Stored only while the flap ``count`` is 0.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class GuardMemory:
+    """The persistent state of the withdrawal limit, flap damping and manual failback."""
+
+    window: WithdrawalWindow | None = None
+    held: Mapping[RRsetKey, HeldWithdrawals] = field(default_factory=dict)
+    flaps: Mapping[Member, Flaps] = field(default_factory=dict)
+    episodes: int = 0
+    lost: Mapping[Member, float] = field(default_factory=dict)
+    """Seconds since each address was withdrawn for failing its health checks."""
+    kept_out: frozenset[Member] = frozenset()
+    """The addresses that were withdrawn as unhealthy and need approval to be republished."""
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigDigests:
+    """Digests of the configuration that the last DNS writer used."""
+
+    digest: str = ""
+    """The digest of the whole configuration; "" if no instance has written yet."""
+    prints: Mapping[str, bytes] = field(default_factory=dict)
+    """The digests of each load balancer, in the format of `dnslb.decide.state.active_config`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Checkpoint:
+    """The controller's persistent state."""
+
+    owned: Mapping[RRsetKey, OwnedRRset] = field(default_factory=dict)
+    guard: GuardMemory = field(default_factory=GuardMemory)
+    precedent: ConfigDigests = field(default_factory=ConfigDigests)
+    places: Mapping[str, str] = field(default_factory=dict)
+    """By zone, a digest of the provider, server and owner id for which ``owned`` is valid.
+
+    Empty if an older release stored the state; ``owned`` then applies to the current provider.
+    """
+    found: DiscoveredTargets = field(default_factory=dict)
+    """The discovered endpoints, by discovery source."""
+    ways: AutoChecks = field(default_factory=dict)
+    """The auto-detected checks, by load balancer name."""
+    naming: Naming = field(default_factory=dict)
+    """For each zone, the provider whose names have no ``@provider`` suffix."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecordDecisions:
+    """The state change that the lease holder stores before and after each DNS write."""
+
+    owned: Mapping[RRsetKey, OwnedRRset | None]
+    """The RRsets that changed; None removes one that is no longer managed."""
+    guard: GuardMemory
+    """The complete guard state, which replaces the stored one."""
+    places: Mapping[str, str] = field(default_factory=dict)
+    """For each zone whose provider, server or owner id changed, the new digest of these (see
+    `Checkpoint.places`). "" removes the zone's entry.
+    """
+    naming: Mapping[str, ZoneHolder | None] = field(default_factory=dict)
+    """For each zone where it changed, the provider whose names have no ``@provider`` suffix (see
+    `Checkpoint.naming`). None removes the zone's entry.
+    """
+
+    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
+        kept = dict(checkpoint.owned)
+        for key, owned in self.owned.items():
+            # Changed RRsets go to the end, so that all members of a cluster have the same order.
+            kept.pop(key, None)
+            if owned is not None:
+                kept[key] = owned
+        places = checkpoint.places
+        if self.places:
+            places = {z: place for z, place in {**places, **self.places}.items() if place}
+        naming = checkpoint.naming
+        if self.naming:
+            naming = {z: one for z, one in {**naming, **self.naming}.items() if one is not None}
+        return replace(checkpoint, owned=kept, guard=self.guard, places=places, naming=naming)
+
+
+@dataclass(frozen=True, slots=True)
+class ActivateConfig:
+    """A state change that sets the cluster's active configuration: the one under which DNS may be
+    changed without approval.
+    """
+
+    precedent: ConfigDigests
+
+    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
+        return replace(checkpoint, precedent=self.precedent)
+
+
+@dataclass(frozen=True, slots=True)
+class RecordIncidents:
+    """A state change that replaces the list of incidents for which notifications were sent."""
+
+    incidents: tuple[Incident, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RecordDiscovered:
+    """A state change that sets the endpoints of discovery sources; None removes a source."""
+
+    found: Mapping[str, tuple[Target, ...] | None]
+
+    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
+        merged = {**checkpoint.found, **self.found}
+        return replace(checkpoint, found={p: t for p, t in merged.items() if t is not None})
+
+
+@dataclass(frozen=True, slots=True)
+class RecordAutoChecks:
+    """A state change that sets the auto-detected checks of names; None removes a name's entry."""
+
+    ways: Mapping[str, StoredAutoCheck | None]
+
+    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
+        merged = {**checkpoint.ways, **self.ways}
+        return replace(checkpoint, ways={n: one for n, one in merged.items() if one is not None})
+
+
+StateChange = (
+    OperatorChange
+    | RecordDecisions
+    | ActivateConfig
+    | RecordDiscovered
+    | RecordAutoChecks
+    | RecordIncidents
+)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredState:
+    """Everything that a state store persists."""
+
+    operator: OperatorState = field(default_factory=OperatorState)
+    checkpoint: Checkpoint = field(default_factory=Checkpoint)
+    incidents: tuple[Incident, ...] = ()
+    """The open incidents for which notifications were sent."""
+
+    def apply(self, change: StateChange) -> StoredState:
+        if isinstance(
+            change, RecordDecisions | ActivateConfig | RecordDiscovered | RecordAutoChecks
+        ):
+            return replace(self, checkpoint=change.apply(self.checkpoint))
+        if isinstance(change, RecordIncidents):
+            return replace(self, incidents=change.incidents)
+        return replace(self, operator=change.apply(self.operator))

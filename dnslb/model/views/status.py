@@ -1,0 +1,497 @@
+"""The immutable status snapshot that the control API, the metrics and the console display.
+
+It holds instants rather than ages. A load balancer's view remains the same object until its content
+changes, so `is` detects changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import chain, compress, repeat
+from operator import is_not
+from typing import Literal, NamedTuple
+
+from dnslb.api.alert_entry import Severity as Severity  # noqa: PLC0414 - re-exported
+from dnslb.api.alert_kinds import Kind
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.current_time import Now
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import Cause, OldTtl, RRsetKey, ServerLag
+from dnslb.model.election.lease import Lease
+from dnslb.model.names import name_spellings, plain_name
+from dnslb.model.operator_commands import OperatorState, Override, Pause, covering_scopes
+from dnslb.model.votes.health import Report, Verdict, VerdictState
+from dnslb.model.votes.recent_votes import RecentVotes
+
+SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
+"""The alert severities, most severe first."""
+OUTAGE = Kind.OUTAGE
+"""The kind of the alert about endpoints that failed together."""
+DRIFT_RESTORED = Kind.DRIFT_RESTORED
+"""The kind of the alert about an external change of records that the leader has reverted."""
+NO_PROVIDER = Kind.NO_PROVIDER
+"""The kind of the alert that no DNS provider is configured, so nothing is published."""
+NOT_READY = Kind.NOT_READY
+"""The kind of the alert that a failover of some DNS names would not succeed if it were
+needed now.
+"""
+FAILOVER_BLOCKED = Kind.FAILOVER_BLOCKED
+"""The kind of the watchdog's alert: a failover is overdue, or no failure would be noticed."""
+MORE = "more"
+"""The subject of the summary alert that represents the unlisted alerts of its kind."""
+LoadBalancerState = Literal["healthy", "degraded", "down", "unknown"]
+ChangeState = Literal["pending", "held", "applying", "applied", "published", "failed", "superseded"]
+
+
+class AlertFacts(NamedTuple):
+    """What programs need to know about an alert beyond its kind and subject."""
+
+    held: tuple[str, ...] = ()
+    """The held change ids that the alert's advice passes to ``dnslbctl approve``."""
+    name: str = ""
+    """The load balancer that the alert's advice refers to, if that differs from the alert's
+    subject.
+    """
+    names: tuple[str, ...] = ()
+    """The load balancers that an outage alert mentions."""
+    server: str = ""
+    """Host and port of the DNS server that does not respond."""
+    command: str = ""
+    """A shell command that the operator should run on another cluster member to resolve
+    the alert.
+    """
+    provider_error: str = ""
+    """The provider's error message, verbatim.
+
+    It is never parsed, only compared to link alerts that have the same cause.
+    """
+    shown_subject: str = ""
+    """What a label should name instead of the subject: a held change's name, or an outage's."""
+    omitted: int = 0
+    """For the subject `MORE`, the number of alerts that it stands for."""
+    causes: tuple[tuple[str, str], ...] = ()
+    """The kind and subject of each alert that would explain this one; "" matches any subject."""
+    failed: tuple[str, ...] = ()
+    """For a blocked failover, the failed addresses that clients still get."""
+
+
+NO_FACTS = AlertFacts()
+DNS_SERVER = "the DNS server"
+"""The subject of the ``server-silent`` alert. Subjects are stored identifiers, not prose."""
+
+
+class StatusAlert(NamedTuple):
+    """An alert: a description of a condition, and the next step for the operator.
+
+    ``status --check`` counts only critical and warning alerts.
+    """
+
+    severity: Severity
+    kind: str
+    subject: str
+    since_wall: float
+    """When the condition began. Set when the alert is added to the alert list."""
+    sentence: str
+    next: str
+    part_of: str | None = None
+    """The subject of another alert that already covers this one, if any."""
+    facts: AlertFacts | None = NO_FACTS
+    """Structured details; None if the alert comes as text only, from an older leader or the
+    journal.
+    """
+
+    @classmethod
+    def new(
+        cls,
+        severity: Severity,
+        kind: Kind,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts = NO_FACTS,
+    ) -> StatusAlert:
+        """Create an alert without a start time; the alert list fills that in."""
+        return cls(severity, kind, subject, 0.0, sentence, next_step, facts=facts)
+
+
+def worst_severity(severities: Iterable[Severity]) -> Severity:
+    return min(severities, key=SEVERITIES.index)
+
+
+def alert_sort_key(row: StatusAlert) -> tuple[object, ...]:
+    """Return an alert's sort key: most severe first, then oldest first.
+
+    Among the informational alerts, outage alerts come before all others.
+    """
+    is_minor = row.severity == "info" and row.kind != OUTAGE
+    rank = SEVERITIES.index(row.severity)
+    return (rank, is_minor, row.since_wall, row.part_of is not None, row.kind, row.subject)
+
+
+class LogEntry(NamedTuple):
+    """One entry of the event log. ``fields`` holds plain values and never contains secrets."""
+
+    at_wall: float
+    kind: str
+    message: str
+    fields: Mapping[str, object]
+
+
+class EndpointView(NamedTuple):
+    """The status of one endpoint of a load balancer."""
+
+    endpoint: Endpoint
+    verdict: Verdict
+    counts_as: Literal["living", "dead", "unknown", "drained"]
+    """The effective state, after flap damping and overrides."""
+    since_wall: float
+    """When the health state (``verdict``) last changed."""
+    override: Override | None
+    published: bool
+    flaps: int
+    reason: str
+    monitor_index: int | None
+    """The index of the endpoint's monitor in the agents' reports; None if it is not in the list."""
+    settles_wall: float | None = None
+    """When the effective state (``counts_as``) will follow the voted health state, if the votes
+    stay the same.
+
+    None if the two states already agree.
+    """
+    asks: str = ""
+    """For an auto-detected check, the URL that it requests, written as a client would enter it."""
+    others: tuple[int, ...] = ()
+    """For an auto-detected check, the indexes of the address's other monitors."""
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    """The addresses that were chosen for a load balancer at one time, and the reason."""
+
+    at_wall: float
+    desired: tuple[str, ...]
+    rule: str
+    sentence: str
+
+
+class SiteCounts(NamedTuple):
+    """The numbers of addresses at one site. ``dead`` reflects the votes only, not overrides."""
+
+    total: int = 0
+    living: int = 0
+    dead: int = 0
+    published: int = 0
+
+
+class SiteView(NamedTuple):
+    """The status of one site across all load balancers."""
+
+    name: str
+    names: int
+    """The number of load balancers with endpoints at the site."""
+    counts: SiteCounts
+    override: Override | None
+    """The override that applies to the site in all load balancers, if any."""
+
+
+class DownAddress(NamedTuple):
+    """An address that is down according to the agents' votes, regardless of overrides."""
+
+    address: str
+    site: str
+    endpoints: int
+    """The number of endpoints that have this address."""
+    at_mono: float
+    """When the address was last up; -inf if it has been down since monitoring began."""
+    published: bool
+    """Whether the address is still in DNS."""
+
+
+@dataclass(frozen=True, eq=False)
+class LoadBalancerView:
+    """The status of one load balancer."""
+
+    name: str
+    zone: str | None
+    state: LoadBalancerState
+    living: int
+    """How many of the ``total`` endpoints count as healthy."""
+    total: int
+    disputed: tuple[str, ...]
+    """The endpoints on which reporting agents disagree without reaching a majority."""
+    desired: tuple[str, ...]
+    published: tuple[str, ...] | None
+    """The addresses at the provider, as last read or written; None before the first read."""
+    rule: str
+    sentence: str
+    frozen: str | None
+    history: tuple[Decision, ...]
+    """A bounded list of earlier decisions, oldest first."""
+    ttl: int
+    """The TTL of the records in DNS, in seconds; the configured TTL if there are no records."""
+    min_published: int
+    draw: Callable[[], tuple[EndpointView, ...]] = field(repr=False)
+    """Builds `endpoints` on first access. When thousands change at once, few are ever displayed."""
+    families_lost: tuple[str, ...] = ()
+    """The address families ("IPv4" or "IPv6") that are entirely down, so that only the other family
+    is in DNS.
+    """
+    awaited: tuple[str, ...] = ()
+    """New addresses whose health has been unknown for too long; removed ones stay in DNS meanwhile.
+    """
+    unserved: bool = False
+    """Whether clients cannot resolve the records published here; ``sentence`` explains why."""
+    dead: int = 0
+    """The number of endpoints whose address is voted down."""
+    sites: Mapping[str, SiteCounts] = field(default_factory=dict)
+    sources: tuple[str, ...] = ()
+    """The load balancer's discovery sources."""
+    deaths: tuple[DownAddress, ...] = ()
+    """The addresses that are down according to the agents' votes, regardless of overrides."""
+    down_since: Mapping[str, float] = field(default_factory=dict)
+    """The wall-clock time at which each address that is voted down went down, regardless of
+    overrides.
+    """
+    ttl_is_minimum: bool = False
+    """Whether the provider stored ``ttl`` when dnslb asked for a lower one."""
+    owned_ttl: int | None = None
+    """The TTL that dnslb last wrote or adopted; it differs from ``ttl`` after an external edit."""
+    ignored_cordons: str = ""
+    """Which cordoned Kubernetes nodes stay in DNS, and why; "" if none does."""
+    is_new: bool = False
+    """Whether health is unknown only because new addresses await their first checks or up-after."""
+
+    failure: str = ""
+    """The first of ``deaths``, with the reason why its check fails."""
+    overridden_up: tuple[tuple[str, Override], ...] = ()
+    """If the name is down, the addresses that pass their checks, but are drained or forced down."""
+    flapping: tuple[tuple[str, int], ...] = ()
+    """The addresses that are flapping, each with its number of flaps."""
+
+    @cached_property
+    def endpoints(self) -> tuple[EndpointView, ...]:
+        """The endpoint views in configuration order, built on first access and then cached."""
+        drawn = self.draw()
+        # Drop the original closure, which keeps the votes on all other endpoints in memory.
+        object.__setattr__(self, "draw", lambda: drawn)
+        return drawn
+
+
+def changed_views(
+    views: Mapping[str, LoadBalancerView], before: Mapping[str, LoadBalancerView]
+) -> list[LoadBalancerView]:
+    """Return the views that are new or have changed compared with ``before``, in order."""
+    # Both mappings usually have the same order, so a pairwise comparison skips thousands of
+    # unchanged views without a dictionary lookup for each.
+    is_other = map(is_not, views.values(), chain(before.values(), repeat(None)))
+    found = compress(views.values(), is_other)
+    return [view for view in found if before.get(view.name) is not view]
+
+
+@dataclass(frozen=True, slots=True)
+class AgentView:
+    """The status of one health agent."""
+
+    name: str
+    fresh: bool
+    suspect: bool
+    seen_mono: float | None
+    """When the agent's latest report was produced, on the local monotonic clock; None if never."""
+    report: Report | None
+    healthy: int
+    skew_s: float | None
+    sentence: str
+    votes: bytes = b""
+    """The votes that currently count, one byte per monitor in `Status.monitors`; empty if none do.
+    """
+    is_disregarded: bool = False
+    """Whether the agent's reports arrive but are ignored; ``sentence`` explains why."""
+
+
+@dataclass(frozen=True, slots=True)
+class ZoneView:
+    """The status of one DNS zone."""
+
+    name: str
+    last_read_wall: float | None
+    last_success_wall: float | None
+    in_flight: bool
+    failures: int
+    """The number of consecutive failed provider requests."""
+    error: str | None
+    """The message of the latest failure, which occurred at ``failed_wall``."""
+    blocked: str | None
+    """Why writes are currently blocked (back-off, pause or rejection); None if they are not."""
+    lagging: tuple[ServerLag, ...] = ()
+    """The name servers that do not yet return a change that the provider has accepted."""
+    unasked: tuple[str, ...] = ()
+    """The name servers that cannot be queried from this machine, each with the reason."""
+    unverified: str | None = None
+    """Why no name server can be queried; None if at least one can."""
+    failed_wall: float | None = None
+    refused: tuple[str, ...] = ()
+    """The names that ``error`` affects; empty if it affects the whole zone."""
+    provider: str = ""
+    """The name of the zone's provider, if there are several."""
+    is_verified: bool = True
+    """Whether changes to the zone are verified against its name servers."""
+    is_answered: bool = False
+    """Whether the reachable name servers have confirmed all current records."""
+    answered: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
+    """For RRsets where a name server returns other records, the addresses that clients receive."""
+    silent: bool = False
+    """Whether no name server gives a usable response."""
+    unsure: frozenset[str] = frozenset()
+    """The names with a write whose outcome is unknown, so that their records may still change."""
+    proxied: frozenset[str] = frozenset()
+    """The names behind the DNS service's proxy, whose records no DNS query can verify."""
+    not_serving: tuple[str, ...] = ()
+    """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
+    blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
+    """The RRsets that a failover could not write, each with the cause that the last readiness check
+    found.
+    """
+
+    @property
+    def is_observed(self) -> bool:
+        """Whether at least one name server was queried and responded."""
+        return self.unverified is None and not self.silent
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeView:
+    """The progress of one RRset change, from the decision to its publication."""
+
+    id: str
+    zone: str
+    key: RRsetKey
+    before: tuple[str, ...]
+    after: tuple[str, ...]
+    ttl: int
+    reason: str
+    cause: Cause
+    state: ChangeState
+    created_wall: float
+    plan_id: str | None = None
+    not_before_wall: float | None = None
+    attempts: int = 0
+    error: str | None = None
+    applied_wall: float | None = None
+    published_wall: float | None = None
+    decided_to_applied_s: float | None = None
+    dropped: bool = False
+    """Whether the change was held and the operator rejected it."""
+    ttl_before: int = 0
+    """The TTL of the previous records, in seconds."""
+    failed_to_applied_s: float | None = None
+    """Seconds from a withdrawn address's first failed check until the write; None if not a
+    failover.
+    """
+    proxied: bool = False
+    """Whether the change was applied to a name behind the provider's proxy."""
+
+    @property
+    def failover_s(self) -> float | None:
+        """The failover time: from the first failed check until the name servers returned the
+        change.
+
+        Until they do, or if none is queried, it ends when the provider accepted the change.
+        """
+        if self.failed_to_applied_s is None or self.applied_wall is None:
+            return None
+        return self.failed_to_applied_s + max(0.0, self.ended_wall - self.applied_wall)
+
+    @property
+    def cached_until_wall(self) -> float | None:
+        """When the previous records expire from resolver caches; None if none were replaced yet."""
+        if self.proxied:
+            return None  # Resolvers see only the proxy's addresses.
+        is_replaced = self.applied_wall is not None and self.before
+        return self.ended_wall + self.ttl_before if is_replaced else None
+
+    @property
+    def ended_wall(self) -> float:
+        """The latest known time at which the change was created, applied or published."""
+        return self.published_wall or self.applied_wall or self.created_wall
+
+    @property
+    def is_serial_increment(self) -> bool:
+        """Whether the RRset is rewritten unchanged, only to increment the zone's serial."""
+        is_unchanged = (self.before, self.ttl_before) == (self.after, self.ttl)
+        return is_unchanged and self.cause in ("drift", "configuration")
+
+    @property
+    def is_test_write(self) -> bool:
+        """Whether this is the write of a reload test, which changes no address record."""
+        return self.is_serial_increment and self.cause == "configuration"
+
+    @property
+    def is_from_other_instance(self) -> bool:
+        """Whether another instance wrote the change, so that it is known only from the stored
+        state.
+        """
+        return self.state == "applied" and self.plan_id is None
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """A snapshot of everything that the controller reports about itself."""
+
+    revision: int
+    at: Now
+    monitors: MonitorList
+    loadbalancers: Mapping[str, LoadBalancerView]
+    agents: tuple[AgentView, ...]
+    zones: Mapping[str, ZoneView]
+    changes: tuple[ChangeView, ...]
+    lease: Lease | None
+    gate: str | None
+    """Why DNS writes may not start yet; None if they may.
+
+    An instance waits after a cold start, and while the previous leader's writes may still be in
+    flight.
+    """
+    operator: OperatorState
+    released: tuple[str, ...]
+    attention: tuple[StatusAlert, ...]
+    dry_run: bool
+    counters: Mapping[str, float]
+    """Monotonic totals since the start, by name: writes, failures, withdrawals held, ..."""
+    verdicts: Mapping[VerdictState, int] | None = None
+    """The number of monitors in each health state; None until votes have been counted."""
+    sites: tuple[SiteView, ...] = ()
+    recent: RecentVotes = field(default_factory=RecentVotes, repr=False)
+    display_name: Callable[[str, str], str] = field(
+        default=lambda _, subject: subject, repr=False, compare=False
+    )
+    """Names an override's subject within a load balancer; see `Settings.display_name`."""
+    old_ttls: Mapping[RRsetKey, OldTtl] = field(default_factory=dict)
+    """The RRsets whose TTL dnslb has lowered, also before a restart or under another leader."""
+
+    def provider_of(self, name: str) -> str:
+        """Return the provider name of a zone or load balancer; "" if it is unnamed or unknown."""
+        view = self.loadbalancers.get(name)
+        zone = self.zones.get(name if view is None else view.zone or "")
+        return "" if zone is None else zone.provider
+
+    def matching_names(self, said: str, names: Iterable[str]) -> list[str]:
+        """Return those of ``names`` that the operator's input ``said`` selects.
+
+        A name without ``@provider`` selects that name at all providers.
+        """
+        plain = plain_name(said)
+        alike = (name for name in names if plain_name(name) == plain)
+        return [name for name in alike if said in name_spellings(name, self.provider_of(name))]
+
+    def pauses_on(self, zone: str | None, lb: str) -> list[Pause]:
+        """Return the pauses that cover a load balancer, widest scope first."""
+        pauses = self.operator.pauses
+        scopes = covering_scopes(self.provider_of(zone or ""), zone, lb) if pauses else ()
+        return [pauses[scope] for scope in dict.fromkeys(scopes) if scope in pauses]
+
+    @property
+    def paused(self) -> bool:
+        return bool(self.operator.pauses)

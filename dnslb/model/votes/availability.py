@@ -1,0 +1,87 @@
+"""Availability statistics: how long an endpoint or load balancer was up, down or unknown."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from statistics import median
+from typing import NamedTuple
+
+from dnslb.model.votes.health import VerdictState
+
+
+class StateTransition(NamedTuple):
+    """A transition to a new health state at a wall-clock time.
+
+    The state is None while dnslb is not running or does not monitor the endpoint.
+    """
+
+    wall: float
+    state: VerdictState | None
+
+
+Timelines = dict[str, dict[str, list[StateTransition]]]
+"""State transitions by load balancer name and endpoint id.
+
+The id "" is the load balancer as a whole, which is up while any of its endpoints is.
+"""
+
+
+@dataclass(slots=True)
+class AvailabilityStats:
+    """Accumulated uptime and outage statistics of one endpoint or load balancer.
+
+    An outage ends only when the state is up again, so neither a restart of dnslb nor a period of
+    unknown state splits it in two. All instants must come from the same clock.
+    """
+
+    lb: str
+    endpoint: str = ""
+    """The endpoint id, or "" for the load balancer as a whole."""
+    up_s: float = 0.0
+    down_s: float = 0.0
+    unknown_s: float = 0.0
+    outages: int = 0
+    longest_s: float = 0.0
+    """The downtime of the longest outage."""
+    withdrawals_s: list[float] = field(default_factory=list)
+    """For each outage, the seconds from its start until the provider accepted the withdrawal."""
+    covers_since: float | None = None
+    """When the state was first recorded."""
+    state: VerdictState | None = None
+    """The current state, which began at ``since``."""
+    since: float = 0.0
+    out_since: float | None = None
+    """When the current outage began; None if there is none."""
+    _outage_s: float = 0.0
+
+    @property
+    def share(self) -> float | None:
+        """Uptime as a fraction of the time spent up or down; None if there is no such time."""
+        known_s = self.up_s + self.down_s
+        return self.up_s / known_s if known_s else None
+
+    @property
+    def withdrawal_s(self) -> float | None:
+        """The median time from failure to withdrawal; None if there were no withdrawals."""
+        return median(self.withdrawals_s) if self.withdrawals_s else None
+
+    def record_transition(self, state: VerdictState | None, at: float) -> None:
+        """Record a transition to ``state``, crediting the elapsed time to the previous state."""
+        took_s = max(0.0, at - self.since)
+        match self.state:
+            case "up":
+                self.up_s += took_s
+            case "unknown":
+                self.unknown_s += took_s
+            case "down":
+                self.down_s += took_s
+                self._outage_s += took_s
+                self.longest_s = max(self.longest_s, self._outage_s)
+        if state == "up":
+            self.out_since = None
+        elif state == "down" and self.out_since is None:
+            self.outages += 1
+            self.out_since, self._outage_s = at, 0.0
+        if self.covers_since is None and state is not None:
+            self.covers_since = at
+        self.state, self.since = state, at

@@ -1,0 +1,91 @@
+"""Health reports from agents, and the health state that their votes add up to."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.response_origin import OriginNote
+
+VerdictState = Literal["up", "down", "unknown"]
+
+
+class Verdict(NamedTuple):
+    """The health state of one endpoint and the vote counts behind it.
+
+    ``ups``, ``downs`` and ``unknowns`` add up to the number of configured agents.
+    """
+
+    state: VerdictState
+    ups: int
+    downs: int
+    unknowns: int
+
+
+UNKNOWN, UP, DOWN = 0, 1, 2
+VOTE_WORDS: tuple[VerdictState, ...] = ("unknown", "up", "down")
+STALL_S = 0.1
+"""The event loop counts as stalled if it is blocked for longer than this (`safety.md` 3.2)."""
+LONG_STALL_S = 2.0
+"""If the event loop stalls for this long, the health reports received before the stall may be
+outdated.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """One agent's health check results for all monitors at one moment."""
+
+    agent: str
+    monitors: MonitorList
+    votes: bytes
+    """One byte per monitor, so that `dnslb.decide.health.votes` can count and compare whole reports
+    at once.
+    """
+    arrived_mono: float
+    """When this instance received the report; ``arrived_wall`` is the same instant."""
+    arrived_wall: float
+    reasons: Mapping[int, Reason] = field(default_factory=dict)
+    """By monitor index, the reason why the agent does not vote up.
+
+    A monitor that is still up has an entry if its latest check failed or gave a warning.
+    """
+    complete: bool = True
+    """Whether the agent has checked each of its monitors at least once."""
+    age_s: float = 0.0
+    """How old the report already was on arrival, for example because it was relayed."""
+    sent_wall: float | None = None
+    """When the report was sent, by the sender's clock (the ``Time`` field); None if the report has
+    no timestamp.
+    """
+    stored: bool = False
+    """Whether the report was already in a store when this instance connected to that store.
+
+    Such a report may be old, and only ``sent_wall`` shows its age.
+    """
+    via: str = ""
+    expiring: Mapping[int, float] = field(default_factory=dict)
+    """By monitor index: the Unix time at which the certificate expires, if that is soon."""
+    cut_off: bool = False
+    """Whether this repeats the agent's last report because the agent has become unreachable."""
+    origins: Mapping[int, OriginNote] = field(default_factory=dict)
+    """By monitor index: what answers an HTTP check, if evidently not the application.
+
+    No decision depends on it, so it is neither relayed to other members nor journaled.
+    """
+
+    def __post_init__(self) -> None:
+        if len(self.votes) != len(self.monitors):
+            raise InvalidValue(
+                f"a report of {self.agent} has {len(self.votes)} votes "
+                f"for {len(self.monitors)} monitors"
+            )
+
+    @property
+    def seen_mono(self) -> float:
+        """When the agent produced this report, on the local monotonic clock."""
+        return self.arrived_mono - self.age_s

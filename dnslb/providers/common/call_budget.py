@@ -1,0 +1,79 @@
+"""Keeps the API calls of one process within a service's rate limit, and gives failovers priority.
+
+The controller already spreads routine work over time (`decide/zones/pacing.py`). This module limits
+the bursts that remain, such as the pages of one zone or the first reads of many zones.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+import trio
+
+from dnslb.errors import ProviderTemporary
+from dnslb.model.dns.rate_limit import RateLimit
+from dnslb.net.clock import mono_s
+
+WAIT_S_MAX = 2.0
+"""The longest time that a call waits for the rate limit.
+
+After a longer wait, the data of a write would be out of date.
+"""
+_ROUTINE_SHARE = 0.8
+"""The fraction of the rate limit that is open to calls outside `urgent_calls`."""
+_is_urgent: ContextVar[bool] = ContextVar("is_urgent", default=False)
+
+
+@contextmanager
+def urgent_calls() -> Iterator[None]:
+    """Let the current task's API calls use the part of each budget that is kept for DNS changes."""
+    before = _is_urgent.set(True)
+    try:
+        yield
+    finally:
+        _is_urgent.reset(before)
+
+
+class CallBudget:
+    """A sliding-window rate limiter for the service named ``who``."""
+
+    def __init__(self, who: str, limit: RateLimit) -> None:
+        self._who = who
+        self._limit = limit
+        # When the most recent calls began, oldest first.
+        self._began_mono: deque[float] = deque(maxlen=limit.calls)
+        self._closed_until_mono = -math.inf
+        # Urgent and routine calls queue separately, so that a failover overtakes waiting reads.
+        self._queues = {True: trio.Lock(), False: trio.Lock()}
+
+    async def spend(self) -> None:
+        """Wait until one more call is allowed, and count that call.
+
+        Raises `ProviderTemporary` instead of waiting for longer than `WAIT_S_MAX`.
+        """
+        is_urgent = _is_urgent.get()
+        async with self._queues[is_urgent]:
+            while (wait_s := self._ready_mono(is_urgent) - mono_s()) > 0:
+                if wait_s > WAIT_S_MAX:
+                    raise ProviderTemporary(
+                        f"the API rate limit of {self._who} has been reached, so dnslb cannot read "
+                        "or update DNS there for now; it retries as soon as the limit allows",
+                        wait_s,
+                    )
+                await trio.sleep(wait_s)
+            self._began_mono.append(mono_s())
+
+    def close_for(self, seconds: float) -> None:
+        """Allow no call for ``seconds``, because the service has throttled a request."""
+        self._closed_until_mono = max(self._closed_until_mono, mono_s() + seconds)
+
+    def _ready_mono(self, is_urgent: bool) -> float:
+        calls = self._limit.calls
+        allowed = calls if is_urgent else max(1, int(calls * _ROUTINE_SHARE))
+        if len(self._began_mono) < allowed:
+            return self._closed_until_mono
+        return max(self._closed_until_mono, self._began_mono[-allowed] + self._limit.window_s)

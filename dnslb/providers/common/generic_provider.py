@@ -1,0 +1,632 @@
+"""A generic provider for any DNS service whose API can list zones and read and change records.
+
+A new provider implements `DnsService` and `ServiceSession`; this module does the rest. Such APIs
+cannot check the ownership marker atomically with a write, so the zone is read immediately before
+and after each write. A concurrent write is therefore detected but not prevented, and the ``fenced``
+capability is False (`safety.md` 2.4).
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from typing import Generic, NamedTuple, Protocol, Self, TypeVar, runtime_checkable
+
+import trio
+
+from dnslb.errors import (
+    InvalidValue,
+    MarkerChanged,
+    OutcomeUnknown,
+    ProviderConflict,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
+from dnslb.model.dns.readiness import Blocker, blocker_of
+from dnslb.model.dns.records import (
+    Capabilities,
+    Plan,
+    RecordAttributes,
+    RRsetKey,
+    WriteReceipt,
+    ZoneReading,
+)
+from dnslb.model.election.lease import FencingToken, Takeover
+from dnslb.model.names import longest_zone
+from dnslb.net.clock import Clock, mono_s
+from dnslb.ports import PreparedWrite
+from dnslb.providers.common import marker
+from dnslb.providers.common.cname import cname_names, with_cname_blockers
+from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents, ZoneSnapshot, names_to_read
+from dnslb.providers.common.suspend_guard import check_not_suspended
+
+log = logging.getLogger("dnslb.providers.service")  # JSON logs show this name
+T_co = TypeVar("T_co", covariant=True)
+
+ZONE_HIT_AGE_S_MAX = 300.0
+"""If the cached list of zones has a zone for a name, the list is fetched again once it is this old,
+because a subzone may have been added.
+"""
+ZONE_MISS_AGE_S_MAX = 20.0
+"""If the cached list of zones has no zone for a name, the list is fetched again once it is this
+old.
+"""
+MARKER_TTL_S = 300
+
+
+# ------------------------------------------------------------------- what a new provider writes
+
+
+class ServiceSession(Protocol):
+    """A short-lived session with a DNS service: read a zone, change it at most once, read it back.
+
+    Every method raises `ProviderError` if its result is uncertain. Error messages must not contain
+    secrets; `http_api.JsonApi` takes care of that.
+    """
+
+    async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
+        """Fetch all current records at ``names`` from the service."""
+
+    async def prepare_edits(
+        self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
+    ) -> None:
+        """Do any slow preparation for ``edits``, so that `change` can send them without waiting.
+
+        ``contents`` is the result of the last `read`.
+        """
+
+    async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
+        """Apply all ``edits`` atomically and without delay, leaving other records untouched."""
+
+    async def aclose(self) -> None:
+        """Release the session's resources. Safe to call more than once."""
+
+
+@runtime_checkable
+class PlanningSession(Protocol):
+    """A `ServiceSession` that can dry-run edits, to find refusals that a read does not reveal."""
+
+    async def try_edits(
+        self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
+    ) -> Mapping[RRsetKey, Blocker]:
+        """Plan ``edits`` as `prepare_edits` does, without writing, and return those that are
+        refused.
+
+        This is called once after a read, with a simulated address withdrawal for each RRset. It
+        must not make one API call per edit. A `ProviderRefusal` applies to all edits; after any
+        other `ProviderError` the previous result is kept.
+        """
+
+
+@runtime_checkable
+class CountingSession(Protocol):
+    """A `ServiceSession` that counts its API calls, because reading a zone can take
+    more than one.
+    """
+
+    calls: int
+    """The number of API calls made so far for reading zones and for dry-running edits."""
+
+
+class DnsService(Protocol):
+    """The interface to a DNS service's API: lists its zones and opens sessions."""
+
+    name: str
+    """The service's name, for messages."""
+    compares: bool
+    """Whether the service rejects a request that removes a missing record or adds an existing one.
+
+    Such a service detects a stale write itself. For other services, dnslb reads the zone once more
+    after the lease check.
+    """
+    keeps_ttls: bool
+    """Whether the service stores TTLs as given; False if it may adjust them."""
+
+    @property
+    def zones(self) -> AsyncCache[Collection[str]]:
+        """The cached list of all zones. Loading must fail if the list may be incomplete."""
+
+    def session(self, purpose: str = "") -> ServiceSession:
+        """Open a session; ``purpose`` is a change id for the service's log, empty for reads."""
+
+
+class AsyncCache(Generic[T_co]):
+    """A cache for the result of the async function ``load``.
+
+    Only one load runs at a time; concurrent callers share its result or its failure.
+    """
+
+    def __init__(self, load: Callable[[], Awaitable[T_co]]) -> None:
+        self._load = load
+        self._loaded: tuple[T_co, float] | None = None
+        self._failure: str | None = None
+        self._ended = 0
+        self._lock = trio.Lock()
+
+    async def get(
+        self, age_s_max: float, load: Callable[[], Awaitable[T_co]] | None = None
+    ) -> T_co:
+        """Return the cached value, reloading it first if it is older than ``age_s_max``.
+
+        ``load`` replaces the default loader for this call.
+        """
+        await trio.lowlevel.checkpoint()
+        asked_mono, ended = mono_s(), self._ended
+        if self._loaded is not None and asked_mono - self._loaded[1] <= age_s_max:
+            return self._loaded[0]
+        async with self._lock:
+            if self._loaded is not None and asked_mono - self._loaded[1] <= age_s_max:
+                return self._loaded[0]
+            if self._ended != ended and self._failure is not None:
+                # Another task's load failed while this task waited. Raise the same error instead of
+                # retrying at once.
+                raise ProviderTemporary(self._failure)
+            began_mono, self._failure = mono_s(), None
+            try:
+                value = await (load or self._load)()
+            except ProviderError as error:
+                self._failure = str(error)
+                raise
+            finally:
+                self._ended += 1
+            self._loaded = value, began_mono
+            return value
+
+
+# ------------------------------------------------------------------------ what is to be written
+
+
+class ZoneWrite(Protocol):
+    """A pending write to one zone, with its preconditions and its success check.
+
+    - ``what``: a description for messages.
+    - ``names``: the names that must be read before writing.
+    - ``purpose``: see `DnsService.session`.
+    - ``token``: the token that the ownership marker must hold afterwards; None if it is not
+      checked.
+    - ``promised``: the receipt to return if the write is not read back immediately.
+    """
+
+    @property
+    def zone(self) -> str: ...
+
+    @property
+    def what(self) -> str: ...
+
+    @property
+    def names(self) -> frozenset[str]: ...
+
+    @property
+    def purpose(self) -> str: ...
+
+    @property
+    def token(self) -> FencingToken | None: ...
+
+    @property
+    def promised(self) -> WriteReceipt: ...
+
+    def edits(self, view: ZoneSnapshot) -> Sequence[RRsetEdit]:
+        """Return the edits to make to the zone in ``view``; empty if there is nothing to do.
+
+        Raises `ProviderError` if a precondition fails.
+        """
+
+    def confirm(self, view: ZoneSnapshot) -> WriteReceipt:
+        """Return the receipt if ``view`` shows the completed write; else raise `ProviderError`."""
+
+
+class PlanWrite:
+    """A `ZoneWrite` that applies the changes of ``plan`` if the ownership marker holds ``token``.
+
+    ``token`` is None if ownership markers are disabled.
+    """
+
+    def __init__(self, plan: Plan, token: FencingToken | None, *, keeps_ttls: bool = True) -> None:
+        after = (change.after for change in plan.changes)
+        self.zone = plan.zone
+        self.what = f"the update of {plan.zone}"
+        self.names = frozenset(change.key.name for change in plan.changes)
+        self.purpose = plan.id
+        self.token = token
+        self.promised = WriteReceipt(tuple(rrset for rrset in after if rrset is not None))
+        self._changes = plan.changes
+        self._keeps_ttls = keeps_ttls
+        plan.check(self.names)
+
+    def edits(self, view: ZoneSnapshot) -> Sequence[RRsetEdit]:
+        self._check_marker(view)
+        return view.edits(self._changes)
+
+    def confirm(self, view: ZoneSnapshot) -> WriteReceipt:
+        receipt = view.confirm_changes(self._changes, keeps_ttls=self._keeps_ttls)
+        self._check_marker(view)
+        return receipt
+
+    def _check_marker(self, view: ZoneSnapshot) -> None:
+        if self.token is not None:
+            marker.check_can_write(self.zone, view.token, self.token)
+
+
+class MarkerWrite:
+    """A `ZoneWrite` that acquires the ownership marker by storing ``token`` in it, if allowed."""
+
+    names: frozenset[str] = frozenset()
+    promised = WriteReceipt()
+
+    def __init__(self, zone: str, token: FencingToken, how: Takeover) -> None:
+        self.zone = zone
+        self.what = f"the ownership marker of {zone}"
+        self.purpose = f"fence-{token.epoch}-{token.term}"
+        self.token = token
+        # The names that the previous marker listed; set by `edits`.
+        self.listed: tuple[str, ...] = ()
+        self.how = how
+        try:
+            self._text = marker.format_marker(token, zone, how.names)
+        except InvalidValue as error:
+            raise ProviderRefusal(
+                f"cannot write the ownership marker of {zone}: {error}"
+            ) from error
+
+    def edits(self, view: ZoneSnapshot) -> Sequence[RRsetEdit]:
+        self.listed = marker.listed_names(self.zone, view.marker_texts)
+        held = view.token
+        marker.check_can_acquire(self.zone, held, self.token, self.how, self.listed)
+        if held == self.token and len(view.marker_texts) == 1:
+            return ()
+        return (view.edit(view.marker, MARKER_TTL_S, (self._text,)),)
+
+    def confirm(self, view: ZoneSnapshot) -> WriteReceipt:
+        marker.check_can_write(self.zone, view.token, self.token)
+        return self.promised
+
+
+class MarkerRemoval:
+    """A `ZoneWrite` that deletes the ownership marker.
+
+    If ``only`` is given, the marker is deleted only if it holds that token.
+    """
+
+    names: frozenset[str] = frozenset()
+    purpose = "fence-reset"
+    token: FencingToken | None = None
+    promised = WriteReceipt()
+
+    def __init__(self, zone: str, only: FencingToken | None) -> None:
+        self.zone = zone
+        self.what = f"the removal of the ownership marker of {zone}"
+        self._only = only
+
+    def edits(self, view: ZoneSnapshot) -> Sequence[RRsetEdit]:
+        if not view.marker_texts:
+            return ()
+        if self._only is not None:
+            marker.check_can_reset(self.zone, view.token, self._only)
+        return (view.edit(view.marker, MARKER_TTL_S, ()),)
+
+    def confirm(self, view: ZoneSnapshot) -> WriteReceipt:
+        if view.marker_texts:
+            raise ProviderConflict(
+                f"the ownership marker of {self.zone} reappeared while it was being removed: "
+                "an instance may still be writing to this zone"
+            )
+        return self.promised
+
+
+# ---------------------------------------------------------------------------------- the provider
+
+
+class PendingEdits(NamedTuple):
+    """A snapshot of a zone, together with the edits that a `ZoneWrite` needs to make to it."""
+
+    view: ZoneSnapshot
+    edits: Sequence[RRsetEdit]
+
+
+def _removes_all(compared: PendingEdits) -> bool:
+    """Return whether the edits may leave the zone without any record."""
+    removed = sum(len(edit.present) for edit in compared.edits if not edit.values)
+    return removed >= compared.view.contents.total > 0
+
+
+def _edited_attributes(
+    compared: PendingEdits, after: ZoneSnapshot
+) -> dict[RRsetKey, RecordAttributes]:
+    """Return the latest attributes of each record that the edited RRsets have or had."""
+    keys = [edit.key for edit in compared.edits]
+    found = compared.view.attributes(keys)
+    for key, present in after.attributes(keys).items():
+        found[key] = tuple(dict((*found.get(key, ()), *present)).items())
+    return found
+
+
+class ZoneSession:
+    """Wraps a `ServiceSession` with the steps common to all services: read, compare, write, read
+    back.
+
+    ``held_records`` is the set of zones that were seen with records; all sessions share it.
+    """
+
+    def __init__(
+        self, service: DnsService, session: ServiceSession, held_records: set[str]
+    ) -> None:
+        self._service = service
+        self._session = session
+        self._held_records = held_records
+
+    async def __aenter__(self) -> Self:
+        await trio.lowlevel.checkpoint()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def aclose(self) -> None:
+        await self._session.aclose()
+
+    @property
+    def calls(self) -> int:
+        """The number of API calls that this session's reads have used; at least one."""
+        return max(self._session.calls, 1) if isinstance(self._session, CountingSession) else 1
+
+    async def read(self, zone: str, names: frozenset[str]) -> ZoneSnapshot:
+        contents = await self._session.read(zone, names_to_read(zone, names))
+        self._reject_unexpected_empty_zone(zone, contents.total)
+        return ZoneSnapshot(self._service.name, zone, names, contents)
+
+    async def try_withdrawals(self, view: ZoneSnapshot) -> Mapping[RRsetKey, Blocker]:
+        """Return the RRsets of ``view`` whose withdrawal the session would refuse, with reasons."""
+        if not isinstance(self._session, PlanningSession):
+            return {}
+        edits = view.edits(view.trial_withdrawals(view.names - view.refused.keys()))
+        if not edits:
+            return {}
+        try:
+            return await self._session.try_edits(view.zone, view.contents, edits)
+        except ProviderRefusal as refusal:
+            return dict.fromkeys((edit.key for edit in edits), blocker_of(refusal))
+
+    async def compute_edits(self, write: ZoneWrite) -> PendingEdits:
+        """Read the zone and compute the edits for ``write``; raise `ProviderError` if it is
+        blocked.
+        """
+        view = await self.read(write.zone, write.names)
+        return PendingEdits(view, write.edits(view))
+
+    async def prepare_edits(self, compared: PendingEdits) -> None:
+        view = compared.view
+        await self._session.prepare_edits(view.zone, view.contents, compared.edits)
+
+    async def apply_and_confirm(self, write: ZoneWrite, compared: PendingEdits) -> WriteReceipt:
+        """Apply the edits immediately, then read the zone back to confirm them."""
+        zone = write.zone
+        await self._session.change(zone, compared.view.contents, compared.edits)
+        if _removes_all(compared):
+            self._held_records.discard(zone)
+        try:
+            after = await self.read(zone, write.names)
+        except ProviderError as error:
+            raise OutcomeUnknown(
+                f"{self._service.name} accepted {write.what}, but reading it back failed: {error}"
+            ) from error
+        return replace(write.confirm(after), attributes=_edited_attributes(compared, after))
+
+    def _reject_unexpected_empty_zone(self, zone: str, total: int) -> None:
+        """Raise `ProviderTemporary` if a zone that used to have records now reads as empty.
+
+        A zone with our ownership marker cannot become empty by itself, so such a response is
+        distrusted until the process restarts.
+        """
+        if total:
+            self._held_records.add(zone)
+        elif zone in self._held_records:
+            raise ProviderTemporary(
+                f"{self._service.name} returned no records for {zone}, which had records before, "
+                "so dnslb does not trust this response and will retry; if the zone was really "
+                "emptied, restart dnslb"
+            )
+
+
+class ServiceProvider:
+    """Implements `dnslb.ports.Provider` on top of any `DnsService`.
+
+    With ``ownership``, an ownership marker for ``owner_id`` is maintained in each zone. Raises
+    `InvalidValue` if the owner id is too long for a marker.
+    """
+
+    def __init__(
+        self,
+        service: DnsService,
+        owner_id: str,
+        capabilities: Capabilities,
+        *,
+        ownership: bool = True,
+        clock: Clock | None = None,
+    ) -> None:
+        if ownership:
+            marker.format_marker(FencingToken(owner_id, 10**17, 10**17, "0" * 32))
+        self._service = service
+        self._clock = clock or Clock()
+        self._held_records: set[str] = set()
+        self._dry_run_blockers: dict[str, Mapping[RRsetKey, Blocker]] = {}
+        """By zone: the RRsets that could not fail over according to the last dry run, with the
+        reasons.
+        """
+        self._capabilities = replace(capabilities, marked=ownership, shared=True)
+        self._fence = ServiceFence(self.read_snapshot, self.write, owner_id) if ownership else None
+
+    @property
+    def capabilities(self) -> Capabilities:
+        return self._capabilities
+
+    @property
+    def fence(self) -> ServiceFence | None:
+        """The fence that manages ownership markers, or None if they are disabled."""
+        return self._fence
+
+    def open_session(self, purpose: str = "") -> ZoneSession:
+        return self.wrap_session(self._service.session(purpose))
+
+    def wrap_session(self, session: ServiceSession) -> ZoneSession:
+        return ZoneSession(self._service, session, self._held_records)
+
+    async def find_zone(self, name: str) -> str | None:
+        zones = self._service.zones
+        zone = longest_zone(name, await zones.get(ZONE_HIT_AGE_S_MAX))
+        return zone or longest_zone(name, await zones.get(ZONE_MISS_AGE_S_MAX))
+
+    async def read_snapshot(self, zone: str, names: Collection[str]) -> ZoneSnapshot:
+        """Read the records at ``names`` and the ownership marker in a new session."""
+        async with self.open_session() as work:
+            return await work.read(zone, frozenset(names))
+
+    async def read(
+        self,
+        zone: str,
+        names: frozenset[str],
+        *,
+        scan: bool = False,
+        configured: frozenset[RRsetKey] = frozenset(),
+    ) -> ZoneReading:
+        async with self.open_session() as work:
+            view = await work.read(zone, names)
+            try:
+                self._dry_run_blockers[zone] = await work.try_withdrawals(view)
+            except ProviderError as error:
+                # Do not fail the read: a failover may be waiting for these records.
+                log.warning(
+                    "could not check whether dnslb can update %s; updates will still be "
+                    "attempted: %s",
+                    zone,
+                    error,
+                )
+        return replace(self.to_zone_reading(view, names, configured), calls=work.calls)
+
+    def to_zone_reading(
+        self, view: ZoneSnapshot, names: frozenset[str], configured: frozenset[RRsetKey]
+    ) -> ZoneReading:
+        """Convert ``view`` into the `ZoneReading` for the controller, limited to ``names``."""
+        tried = self._dry_run_blockers.get(view.zone, {})
+        blockers = {key: blocker for key, blocker in tried.items() if key.name in names}
+        blockers |= view.blockers(names)
+        return ZoneReading(
+            zone=view.zone,
+            names=names,
+            rrsets={key: rrset for key, rrset in view.rrsets.items() if key.name in names},
+            cnames={name: target for name, target in view.cnames.items() if name in names},
+            wildcards={name: one for name, one in view.contents.wildcards.items() if name in names},
+            proxied=view.contents.proxied & names,
+            attributes=view.attributes(key for key in view.rrsets if key.name in names),
+            shows_marker=self._fence is not None,
+            marker=marker.newest_token_or_none(view.zone, view.marker_texts),
+            blockers=with_cname_blockers(blockers, cname_names(configured), view.cname_conflict),
+        )
+
+    async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
+        """Read the zone, check its records and marker against ``plan``, and prepare the write."""
+        held = None if self._fence is None else token
+        return await self.prepare_write(PlanWrite(plan, held, keeps_ttls=self._service.keeps_ttls))
+
+    async def prepare_write(self, write: ZoneWrite) -> PreparedWrite:
+        work = self.open_session(write.purpose)
+        try:
+            compared = await work.compute_edits(write)
+            if not self._service.compares:
+                return PreparedRecheckedWrite(work, write, self._clock)
+            await work.prepare_edits(compared)
+            return PreparedDirectWrite(work, write, compared)
+        except BaseException:
+            await work.aclose()
+            raise
+
+    async def write(self, write: ZoneWrite) -> None:
+        """Read the zone, check the preconditions and apply ``write``, all in one step."""
+        async with self.open_session(write.purpose) as work:
+            compared = await work.compute_edits(write)
+            if compared.edits:
+                await work.prepare_edits(compared)
+                await work.apply_and_confirm(write, compared)
+
+
+class PreparedDirectWrite(NamedTuple):
+    """A prepared write for a service that rejects stale changes itself, so no second read is
+    needed.
+    """
+
+    work: ZoneSession
+    written: ZoneWrite
+    compared: PendingEdits
+
+    async def send(self) -> WriteReceipt:
+        return await self.work.apply_and_confirm(self.written, self.compared)
+
+    async def aclose(self) -> None:
+        await self.work.aclose()
+
+
+class PreparedRecheckedWrite(NamedTuple):
+    """A prepared write that reads and compares the zone again immediately before sending.
+
+    It is used for services that do not reject stale changes themselves. `send` runs inside the
+    write gate's cancel scope, so nothing is written after the lease expires, however long the read
+    takes.
+    """
+
+    work: ZoneSession
+    written: ZoneWrite
+    clock: Clock
+
+    async def send(self) -> WriteReceipt:
+        before = self.clock.now()
+        compared = await self.work.compute_edits(self.written)
+        await self.work.prepare_edits(compared)
+        check_not_suspended(before, self.clock.now())
+        return await self.work.apply_and_confirm(self.written, compared)
+
+    async def aclose(self) -> None:
+        await self.work.aclose()
+
+
+class ServiceFence:
+    """Implements `dnslb.ports.Fence` without compare-and-set: read the marker, write it, read it
+    back.
+
+    If two writers both find no marker and both add one, each sees both markers when it reads back.
+    Unless one marker is clearly newer, both writers stop.
+    """
+
+    def __init__(
+        self,
+        look: Callable[[str, Collection[str]], Awaitable[ZoneSnapshot]],
+        write: Callable[[ZoneWrite], Awaitable[None]],
+        owner_id: str,
+    ) -> None:
+        self._read_zone = look
+        self._write = write
+        self._owner_id = owner_id
+
+    async def read(self, zone: str) -> FencingToken | None:
+        return (await self._read_zone(zone, ())).token
+
+    async def take(
+        self, zone: str, token: FencingToken, how: Takeover = Takeover()
+    ) -> tuple[str, ...]:
+        if token.owner_id != self._owner_id:
+            raise ProviderRefusal(
+                f"cannot acquire the ownership marker of {zone} for owner id "
+                f"{token.owner_id!r}: this installation uses {self._owner_id!r}"
+            )
+        write = MarkerWrite(zone, token, how)
+        try:
+            await self._write(write)
+        except ProviderConflict as error:
+            raise MarkerChanged(
+                f"another writer changed the ownership marker of {zone} while dnslb was "
+                f"acquiring it, so the marker will be read again ({error})"
+            ) from error
+        return write.listed
+
+    async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
+        await self._write(MarkerRemoval(zone, only))

@@ -1,0 +1,449 @@
+"""A client for the HTTP APIs of DNS providers.
+
+Credentials are sent only over TLS or to loopback, and are redacted from errors and HTTP dumps.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Mapping
+from ipaddress import ip_address
+from typing import Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
+
+import httpx
+import msgspec
+import trio
+
+from dnslb.errors import (
+    ConfigError,
+    OutcomeUnknown,
+    ProviderConflict,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
+from dnslb.net.clock import Clock
+from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
+from dnslb.net.http.proxy import proxy_for
+from dnslb.net.tls import TlsFiles, client_context, tls_cause
+from dnslb.providers.common.call_budget import CallBudget
+from dnslb.providers.common.http_dump import Dump, HttpDumpFormatter, escape_unprintable
+from dnslb.providers.common.redaction import Scrubber
+from dnslb.providers.common.suspend_guard import check_not_suspended
+
+T = TypeVar("T")
+
+
+def validate_api_url(setting: str, text: str, example: str) -> str:
+    """Validate the API URL ``text`` and return it without a trailing slash.
+
+    Raises `ConfigError` if the URL is malformed, contains credentials, or uses plain HTTP for a
+    host other than loopback.
+    """
+    expected = ConfigError(f"{setting}: expected a URL like {example}")
+    try:
+        url = httpx.URL(text)
+    except httpx.InvalidURL as error:
+        raise expected from error
+    if url.scheme not in ("https", "http") or not url.host or url.query or url.fragment:
+        raise expected
+    if url.userinfo:
+        raise ConfigError(
+            f"{setting}: the URL must not contain credentials; put them in the provider's "
+            "credential settings"
+        )
+    if url.scheme == "http" and not _is_loopback(url.host):
+        raise ConfigError(
+            f"{setting}: use https; credentials would be sent to {url.host} unencrypted"
+        )
+    return str(url).rstrip("/")
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+async def send_request(
+    client: HttpClient,
+    request: httpx.Request,
+    redactor: HttpDumpFormatter,
+    dump: Dump | None,
+    *,
+    s_max: float,
+    bytes_max: int,
+    may_connect: bool = True,
+    may_repeat: bool = False,
+    on_sent: Callable[[], None] = lambda: None,
+) -> ClientResponse:
+    """Send ``request``, and pass the redacted request and response to ``dump``."""
+    if dump is not None:
+        dump(redactor.request(request.method, str(request.url), request.headers, request.content))
+    answer = await client.send(
+        request,
+        s_max=s_max,
+        bytes_max=bytes_max,
+        may_connect=may_connect,
+        may_repeat=may_repeat,
+        on_sent=on_sent,
+    )
+    if dump is not None:
+        dump(redactor.response(answer.status, answer.headers, answer.body))
+    return answer
+
+
+CONNECT_S_MAX, READ_S_MAX, WRITE_S_MAX = 5.0, 20.0, 10.0
+"""Timeouts for connecting, reading and writing. A write that times out has an unknown outcome."""
+BODY_BYTES_MAX = 64 * 1024 * 1024
+CONNECTIONS_MAX = 8
+ERROR_LENGTH_MAX = 200
+DETAIL_LENGTH_MAX = 400
+RETRY_AFTER_S_MAX = 300.0
+RENEW_S_MAX = 5.0
+"""The longest wait for credentials to be reloaded after they were rejected."""
+THROTTLE_PAUSES_S = (0.25, 0.5, 1.0)
+"""The longest pause before each repetition of a throttled request, unless Retry-After is given."""
+DENIED = (401, 403)
+
+
+class Authorization(NamedTuple):
+    """The headers that authenticate one request, and the secrets from which they were made."""
+
+    headers: Mapping[str, str]
+    secrets: tuple[str, ...]
+    signature: str = ""
+    """The request's signature. It is redacted like the secrets, but differs for each request."""
+
+    @property
+    def hidden(self) -> tuple[str, ...]:
+        """All texts that must be redacted."""
+        return (*self.secrets, self.signature)
+
+    @property
+    def is_sendable(self) -> bool:
+        """Whether HTTP allows the values of the headers."""
+        return all(
+            v.isascii() and v.isprintable() and v == v.strip() for v in self.headers.values()
+        )
+
+
+@runtime_checkable
+class RequestSigner(Protocol):
+    """Credentials whose headers depend on the request."""
+
+    async def sign(self, method: str, url: str, body: bytes) -> Authorization:
+        """Return the headers for a request that is about to be sent, or raise `ProviderError`."""
+
+
+class Diagnosis(NamedTuple):
+    """What the body of an error response adds to its HTTP status."""
+
+    kind: Literal["throttled", "denied", "conflict"] | None = None
+    """The cause, if the status alone does not show it.
+
+    ``denied``: the credentials were rejected. ``conflict``: the records differ from those read.
+    """
+    code: str = ""
+    """The service's error code."""
+    detail: str = ""
+    """The service's error message, shown instead of the raw body."""
+    advice: str = ""
+    """What the operator should do; replaces the advice for the HTTP status."""
+
+
+class ErrorStatus(Exception):
+    """The HTTP status of a failed `HttpApi` request, attached as the `ProviderError`'s cause."""
+
+    def __init__(self, status: int, found: Diagnosis) -> None:
+        super().__init__(f"HTTP {status}")
+        self.status = status
+        self.found = found
+
+
+def http_status_of(error: ProviderError) -> int | None:
+    """Return the HTTP status for which `HttpApi` raised ``error``, or None for other errors."""
+    return error.__cause__.status if isinstance(error.__cause__, ErrorStatus) else None
+
+
+def error_code_of(error: ProviderError) -> str:
+    """Return the `Diagnosis.code` for which `HttpApi` raised ``error``; empty for other errors."""
+    return error.__cause__.found.code if isinstance(error.__cause__, ErrorStatus) else ""
+
+
+def is_denied(error: ProviderError) -> bool:
+    """Return whether `HttpApi` raised ``error`` for invalid credentials or a missing permission.
+
+    Such an error shows nothing about the content of the request.
+    """
+    return isinstance(error.__cause__, ErrorStatus) and error.__cause__.found.kind == "denied"
+
+
+class HttpApi:
+    """A client for an API that reports success or failure through the HTTP status.
+
+    The API must leave everything unchanged when it returns a 4xx status.
+
+    - ``who``: the service's name, for error messages.
+    - ``url``: the base URL, as returned by `validate_api_url`.
+    - ``credentials``: returns the authentication headers, or signs; called for each request.
+    - ``renew``: reloads the credentials after they were rejected. It runs in a thread.
+    - ``diagnose``: interprets the body of an error response.
+    - ``budget``: paces the requests. With a budget, a throttled request is repeated briefly.
+    - ``advice``: troubleshooting advice to add to the error message, by HTTP status.
+    - ``url_advice``: what to check if a response is not JSON.
+    - ``connect_advice``: what to check if nothing accepts the connection.
+    - ``hang_up_advice``: the likely cause if the server closes the connection without a response.
+    """
+
+    def __init__(
+        self,
+        who: str,
+        url: str,
+        credentials: Callable[[], Mapping[str, str]] | RequestSigner,
+        *,
+        media_type: str = "application/json",
+        renew: Callable[[], object] = lambda: None,
+        diagnose: Callable[[ClientResponse], Diagnosis] = lambda answer: Diagnosis(),
+        budget: CallBudget | None = None,
+        advice: Mapping[int, str] = {},
+        url_advice: str = "",
+        connect_advice: str = "",
+        hang_up_advice: str = "",
+        dump: Dump | None = None,
+        tls: TlsFiles | None = None,
+        clock: Clock | None = None,
+    ) -> None:
+        self._description = f"{who} at {url}"
+        self._url = url
+        self._credentials = credentials
+        self._media_type = media_type
+        self._renew = renew
+        # A reload that hangs keeps its thread, and must not use up those of the whole process.
+        self._reload_limiter = trio.CapacityLimiter(2)
+        self._diagnose = diagnose
+        self._budget = budget
+        self._advice = advice
+        self._url_advice = f"; {url_advice}" if url_advice else ""
+        self._connect_advice = f"; {connect_advice}" if connect_advice else ""
+        self._hang_up_advice = hang_up_advice
+        self._dump = dump
+        self._tls = tls or TlsFiles()
+        self._clock = clock or Clock()
+        self._client: HttpClient | None = None
+
+    async def call(
+        self,
+        method: str,
+        path: str,
+        what: str,
+        body: bytes | None = None,
+        *,
+        advice: Mapping[int, str] = {},
+    ) -> bytes:
+        """Send a request and return the body of its 2xx response. A request with ``body`` writes.
+
+        ``what`` names the operation in error messages, such as "reading example.org". ``advice``
+        adds to the client's advice, for example the permission that this request needs. Raises
+        `OutcomeUnknown` if a write failed but may have been applied, and else `ProviderError`.
+        """
+        began, pauses_s = self._clock.now(), iter(THROTTLE_PAUSES_S)
+        url, may_renew = f"{self._url}{path}", True
+        while True:
+            if self._budget is not None:
+                await self._budget.spend()
+            used = await self._authorize(method, url, body or b"")
+            if not used.is_sendable:
+                if may_renew and await self._renew_secrets(method, url, body, used):
+                    may_renew = False
+                    continue
+                raise ProviderRefusal(
+                    f"no request was sent to {self._description}, because the credentials "
+                    "contain a line break or another character that HTTP does not allow; "
+                    "remove that character"
+                )
+            if body is not None:
+                check_not_suspended(began, self._clock.now())
+            answer = await self._send(method, url, what, body, used)
+            if 200 <= answer.status < 300:
+                return answer.body
+            found = self._diagnosis(answer, {**self._advice, **advice})
+            if found.kind == "denied" and may_renew:
+                may_renew = False
+                if await self._renew_secrets(method, url, body, used):
+                    continue
+            elif found.kind == "throttled" and self._budget is not None:
+                pause_s = next(pauses_s, 0.0) * random.uniform(0.5, 1.0)
+                self._budget.close_for(_retry_after_s(answer) or pause_s)
+                if pause_s:
+                    continue
+            error = self._status_error(answer, found, what, used, writes=body is not None)
+            raise error from ErrorStatus(answer.status, found)
+
+    def invalid_response(self, what: str, why: object, *, writes: bool = False) -> ProviderError:
+        """Return the error to raise for a 2xx response whose body cannot be used."""
+        said = f"{self._description} returned an invalid response while {what}: {why}"
+        if writes:
+            return OutcomeUnknown(f"{said}; the outcome is unknown, so the zone will be read again")
+        return ProviderTemporary(said)
+
+    async def aclose(self) -> None:
+        """Close the idle connections. A later request reconnects."""
+        await trio.lowlevel.checkpoint()
+        if self._client is not None:
+            await self._client.aclose()
+
+    async def _authorize(self, method: str, url: str, body: bytes) -> Authorization:
+        if isinstance(self._credentials, RequestSigner):
+            return await self._credentials.sign(method, url, body)
+        headers = self._credentials()
+        return Authorization(headers, tuple(v.removeprefix("Bearer ") for v in headers.values()))
+
+    async def _renew_secrets(
+        self, method: str, url: str, body: bytes | None, used: Authorization
+    ) -> bool:
+        """Reload the credentials, and return whether they now differ from ``used``."""
+        with trio.move_on_after(RENEW_S_MAX):
+            await trio.to_thread.run_sync(
+                self._renew, abandon_on_cancel=True, limiter=self._reload_limiter
+            )
+        # Compare the secrets, because a concurrent request may have reloaded them first.
+        return (await self._authorize(method, url, body or b"")).secrets != used.secrets
+
+    async def _send(
+        self, method: str, url: str, what: str, body: bytes | None, used: Authorization
+    ) -> ClientResponse:
+        headers = {"Accept": self._media_type, **used.headers}
+        if body is not None:
+            headers["Content-Type"] = self._media_type
+        try:
+            client = await self._get_client()
+            return await send_request(
+                client,
+                client.build_request(method, url, headers=headers, content=body),
+                HttpDumpFormatter(used.hidden),
+                self._dump,
+                s_max=READ_S_MAX if body is None else WRITE_S_MAX,
+                bytes_max=BODY_BYTES_MAX,
+                may_repeat=body is None,
+            )
+        except HttpFailure as error:
+            if body is not None and error.sent:
+                raise OutcomeUnknown(
+                    f"{self._description} sent no complete response while {what} ({error}); the "
+                    "outcome is unknown, so the zone will be read again"
+                ) from error
+            if is_unreachable(error):
+                raise ProviderTemporary(
+                    f"{self._description} cannot be reached ({error}){self._connect_advice}"
+                ) from error
+            why = str(error)
+            hung_up = (
+                error.sent and error.partial is None and not isinstance(error, ResponseTimeout)
+            )
+            if hung_up and self._hang_up_advice:
+                why += f"; {self._hang_up_advice}"
+            raise ProviderTemporary(
+                f"request to {self._description} failed while {what}: {why}"
+            ) from error
+
+    async def _get_client(self) -> HttpClient:
+        """Return the HTTP client, creating it on first use."""
+        if self._client is None:
+            is_tls = self._url.startswith("https:")
+            context = await trio.to_thread.run_sync(client_context, self._tls) if is_tls else None
+            try:
+                proxy = proxy_for(self._url)
+            except ConfigError as error:
+                raise ProviderTemporary(
+                    f"cannot connect to {self._description}: {error}"
+                ) from error
+            self._client = HttpClient(
+                context, proxy=proxy, connections_max=CONNECTIONS_MAX, connect_s_max=CONNECT_S_MAX
+            )
+        return self._client
+
+    def _diagnosis(self, answer: ClientResponse, advice: Mapping[int, str]) -> Diagnosis:
+        """Combine the service's own diagnosis with what the HTTP status means everywhere."""
+        found = self._diagnose(answer)
+        if found.kind is None and answer.status == 429:
+            found = found._replace(kind="throttled")
+        elif found.kind is None and answer.status in DENIED:
+            found = found._replace(kind="denied")
+        if found.kind == "conflict":
+            return found  # The advice for its status, such as a wrong URL for 404, does not apply.
+        return found._replace(advice=found.advice or advice.get(answer.status, ""))
+
+    def _status_error(
+        self,
+        answer: ClientResponse,
+        found: Diagnosis,
+        what: str,
+        used: Authorization,
+        *,
+        writes: bool,
+    ) -> ProviderError:
+        said = f"{self._description} returned HTTP {answer.status} while {what}"
+        length_max = DETAIL_LENGTH_MAX if found.detail else ERROR_LENGTH_MAX
+        # Redact before truncating: a secret that is cut in half would no longer be recognized.
+        words = Scrubber(used.hidden)(found.detail or answer.body.decode(errors="replace"))
+        if not found.detail and words.lstrip()[:14].lower().startswith(("<!doctype html", "<html")):
+            said += " (the response is an HTML page, not an API response)"
+        elif not (found.advice and _repeats_status(words, answer.status)):
+            shown = " ".join(escape_unprintable(words[: 4 * length_max]).split())[:length_max]
+            said += f" ({shown})" if shown else ""
+        if found.advice:
+            said += f"; {found.advice}"
+        if found.kind == "throttled":
+            return ProviderTemporary(f"{said}; will retry", _retry_after_s(answer))
+        if found.kind == "conflict":
+            return ProviderConflict(f"{said}; nothing was written, and the zone will be read again")
+        if answer.status < 500 and answer.status != 408:
+            return ProviderRefusal(said)
+        if writes:
+            return OutcomeUnknown(f"{said}; the outcome is unknown")
+        return ProviderTemporary(f"{said}; will retry", _retry_after_s(answer))
+
+
+def is_unreachable(failure: HttpFailure) -> bool:
+    """Return whether no connection was made, for a reason other than TLS or the proxy."""
+    return not (failure.sent or failure.by_proxy or tls_cause(failure))
+
+
+def _repeats_status(body: str, status: int) -> bool:
+    """Return whether a response body has only the status's standard phrase, plain or in JSON."""
+    phrase = httpx.codes.get_reason_phrase(status)
+    return body.strip() in (phrase, f'{{"error": "{phrase}"}}', f'{{"error":"{phrase}"}}')
+
+
+def _retry_after_s(answer: ClientResponse) -> float | None:
+    """Return the response's Retry-After in seconds, or None if it has no such number."""
+    text = answer.headers.get("retry-after", "").strip()
+    return min(float(text), RETRY_AFTER_S_MAX) if text.isascii() and text.isdecimal() else None
+
+
+class JsonApi(HttpApi):
+    """An `HttpApi` whose requests and responses are JSON."""
+
+    async def read(
+        self, path: str, what: str, kind: type[T], *, advice: Mapping[int, str] = {}
+    ) -> T:
+        """GET ``path`` and decode the JSON response as ``kind``; see `HttpApi.call`."""
+        return self.decode(await self.call("GET", path, what, advice=advice), what, kind)
+
+    async def write(
+        self, method: str, path: str, what: str, body: object, *, advice: Mapping[int, str] = {}
+    ) -> bytes:
+        """Send a request that changes data, with ``body`` as JSON; see `HttpApi.call`."""
+        return await self.call(method, path, what, msgspec.json.encode(body), advice=advice)
+
+    def decode(self, body: bytes, what: str, kind: type[T], *, writes: bool = False) -> T:
+        """Decode the JSON ``body`` of a response as ``kind``, or raise `ProviderError`."""
+        try:
+            return msgspec.json.decode(body, type=kind)
+        except msgspec.ValidationError as error:
+            raise self.invalid_response(what, error, writes=writes) from error
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            why = "the body is not JSON" + ("" if writes else self._url_advice)
+            raise self.invalid_response(what, why, writes=writes) from error

@@ -1,0 +1,76 @@
+"""Formats a provider's HTTP requests and responses for `--dump-http`, without secrets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+
+from dnslb.providers.common.redaction import HIDDEN, Scrubber
+
+Dump = Callable[[str], None]
+"""A callback that receives each HTTP request and response as text, possibly of several lines."""
+
+BODY_LENGTH_MAX = 8192
+_SHOWN = frozenset(
+    {
+        "accept",
+        "accept-encoding",
+        "connection",
+        "content-length",
+        "content-type",
+        "date",
+        "host",
+        "retry-after",
+        "transfer-encoding",
+        "user-agent",
+        "x-domainrobot-context",
+        "x-domainrobot-ctid",
+    }
+)
+
+
+class HttpDumpFormatter:
+    """Renders HTTP requests and responses as text that is safe to log.
+
+    Headers that are not on the allowlist are shown as ``***``. The plain-text ``secrets`` are then
+    redacted everywhere, in case the server echoes them. With ``private``, bodies are hidden
+    entirely.
+    """
+
+    def __init__(self, secrets: Iterable[str], *, private: bool = False) -> None:
+        self._scrub = Scrubber(secrets)
+        self._private = private
+
+    def request(self, method: str, url: str, headers: Mapping[str, str], body: bytes) -> str:
+        return self._format(f"> {method} {url}", headers, body)
+
+    def response(self, status: int, headers: Mapping[str, str], body: bytes) -> str:
+        return self._format(f"< {status}", headers, body)
+
+    def redact(self, text: str) -> str:
+        """Return ``text`` with all secrets redacted."""
+        return self._scrub(text)
+
+    def _format(self, first: str, headers: Mapping[str, str], body: bytes) -> str:
+        mark = first[0]
+        lines = [first]
+        lines += [
+            f"{mark} {name.lower()}: {value if name.lower() in _SHOWN else HIDDEN}"
+            for name, value in headers.items()
+        ]
+        if body:
+            lines.append(f"{mark} {HIDDEN}" if self._private else f"{mark} {self._body(body)}")
+        return "\n".join(escape_unprintable(self.redact(line)) for line in lines)
+
+    def _body(self, body: bytes) -> str:
+        # Redact before truncating: a secret that is cut in half would no longer be recognized.
+        text = self.redact(body.decode(errors="replace"))
+        if len(text) <= BODY_LENGTH_MAX:
+            return text
+        return f"{text[:BODY_LENGTH_MAX]}... ({len(body)} bytes in total)"
+
+
+def escape_unprintable(text: str) -> str:
+    """Return ``text`` with unprintable characters replaced by hexadecimal escapes."""
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in text)

@@ -1,0 +1,251 @@
+"""The format of a zone's ownership marker, and the rules for who may replace it. No I/O.
+
+The marker is a TXT record at ``_dnslb.<zone>`` that holds the writer's fencing token, for example
+``dnslb owner=example-eu epoch=1767225600 term=7 nonce=9f1c2a``. A record that cannot be parsed is
+an error; it is never treated as a missing marker (`safety.md` 2).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from urllib.parse import quote, unquote
+
+from dnslb.errors import (
+    FenceLost,
+    InvalidValue,
+    MarkerChanged,
+    ProviderConflict,
+    ProviderRefusal,
+)
+from dnslb.model.election.lease import FencingToken, Takeover, is_earlier_run
+from dnslb.model.names import marker_name, to_name
+
+TEXT_BYTES_MAX = 255
+"""The maximum length of one string in a TXT record (RFC 1035 3.3)."""
+# Numbers in a marker have at most 18 digits, so that other programs can parse them as int64.
+_NUMBER = "(0|[1-9][0-9]{0,17})"
+_TOKEN = re.compile(
+    rf"dnslb owner=([A-Za-z0-9._~%-]+) epoch={_NUMBER} term={_NUMBER} nonce=([A-Za-z0-9._~%-]+)"
+)
+_NAMES = "~names~"
+_APEX = "@"
+SINGLETON_TERM = 0
+_RESET = (
+    "If the instance that wrote the marker is permanently stopped, run "
+    "'dnslb fence reset {zone} --config FILE' and restart this instance"
+)
+
+
+def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()) -> str:
+    """Serialize ``token`` as the text of an ownership marker.
+
+    The result is printable ASCII without quotes or backslashes, so no zone file, API or log has to
+    escape it. Raises `InvalidValue` if it does not fit into one TXT string.
+
+    ``names`` are the managed names in ``zone``. As many as fit are appended as ``~names~www~api``,
+    so that an instance with an empty state directory can recover them. Older releases parse this
+    list as part of the nonce.
+    """
+    owner, nonce = quote(token.owner_id, safe=""), quote(token.nonce, safe="")
+    text = f"dnslb owner={owner} epoch={token.epoch} term={token.term} nonce={nonce}"
+    if len(text) > TEXT_BYTES_MAX:
+        raise InvalidValue(
+            f"the ownership marker for owner id {token.owner_id!r} would be {len(text)} "
+            f"characters long (TXT limit: {TEXT_BYTES_MAX}); choose a shorter owner-id"
+        )
+    if not _TOKEN.fullmatch(text):
+        raise InvalidValue("cannot build an ownership marker: the owner id or nonce is empty")
+    begin = _NAMES
+    for name in names:
+        more = begin + quote(_APEX if name == zone else name.removesuffix(f".{zone}"), safe="")
+        if len(text) + len(more) > TEXT_BYTES_MAX:
+            break
+        text, begin = text + more, "~"
+    return text
+
+
+def parse_marker(text: str) -> FencingToken:
+    """Parse the text of an ownership marker into its fencing token.
+
+    Raises `InvalidValue` for any text that `format_marker` would not produce.
+    """
+    found = _TOKEN.fullmatch(text)
+    if found is not None:
+        owner, epoch, term, nonce = found.groups()
+        nonce, begin, listed = nonce.partition(_NAMES)
+        token = FencingToken(unquote(owner), int(epoch), int(term), unquote(nonce))
+        # Accept only the canonical spelling, so that comparing texts and comparing tokens agree.
+        if nonce and format_marker(token) + begin + listed == text:
+            return token
+    shown = text if len(text) <= 80 else f"{text[:77]}..."
+    raise InvalidValue(
+        f"invalid ownership marker {shown!r}; expected 'dnslb owner=ID epoch=N term=N nonce=HEX'"
+    )
+
+
+def listed_names(zone: str, texts: Iterable[str]) -> tuple[str, ...]:
+    """Return the managed names that are listed in the ownership marker ``texts`` of ``zone``."""
+    found = []
+    for text in texts:
+        for one in filter(None, text.partition(_NAMES)[2].split("~")):
+            with suppress(InvalidValue):
+                found.append(zone if unquote(one) == _APEX else to_name(f"{unquote(one)}.{zone}"))
+    return tuple(found)
+
+
+def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
+    """Return the newest fencing token among the marker ``texts``, or None if there are none.
+
+    Raises `ProviderRefusal` if a text cannot be parsed, or if the markers conflict so that the
+    zone's owner is ambiguous.
+    """
+    where = f"at {marker_name(zone)}"
+    tokens: set[FencingToken] = set()
+    # Sort the markers, because servers shuffle records and 'fence reset' compares this function's
+    # error message between reads.
+    for text in sorted(texts):
+        try:
+            tokens.add(parse_marker(text))
+        except InvalidValue as error:
+            raise ProviderRefusal(
+                f"unexpected TXT record {where} ({error}); if nothing else needs the record, "
+                f"remove it with 'dnslb fence reset {zone} --config FILE'"
+            ) from error
+    if not tokens:
+        return None
+    held = max(tokens, key=lambda token: (token.epoch, token.term))
+    rivals = [
+        token
+        for token in tokens - {held}
+        if token.owner_id != held.owner_id or token[1:3] == held[1:3]
+    ]
+    if rivals:
+        owners = " and ".join(sorted({token.owner_id for token in (held, *rivals)}))
+        raise ProviderRefusal(
+            f"conflicting ownership markers {where}: several writers ({owners}) claim the "
+            "zone, so it will not be updated; stop the other writers, then remove the markers "
+            f"with 'dnslb fence reset {zone} --config FILE'"
+        )
+    return held
+
+
+def newest_token_or_none(zone: str, texts: Iterable[str]) -> FencingToken | None:
+    """Return the newest fencing token like `newest_token`, but None for invalid or conflicting
+    markers.
+
+    The error is reported later, when dnslb tries to acquire the marker.
+    """
+    with suppress(ProviderRefusal):
+        return newest_token(zone, texts)
+    return None
+
+
+def check_can_write(zone: str, held: FencingToken | None, token: FencingToken) -> None:
+    """Raise unless the zone's ownership marker (``held``) contains exactly our ``token``.
+
+    Raises `ProviderRefusal` if the marker has another owner id, `FenceLost` if a newer writer with
+    our owner id holds it, and `MarkerChanged` for any other difference. In that last case
+    `check_can_acquire` decides whether the marker may be acquired again.
+    """
+    if held == token:
+        return
+    if held is None:
+        raise MarkerChanged(
+            f"the ownership marker of {zone} is missing (it was deleted, or the zone was "
+            "replaced); dnslb will recreate it before the next update"
+        )
+    _check_owner(zone, held, token, over=None)
+    if (held.epoch, held.term) > (token.epoch, token.term):
+        raise FenceLost(
+            f"the ownership marker of {zone} is held by a newer instance with owner id "
+            f"{held.owner_id!r} ({_describe_terms(held, token)}), so this instance has stopped "
+            "writing"
+        )
+    raise MarkerChanged(
+        f"the ownership marker of {zone} was written by another dnslb process with owner id "
+        f"{held.owner_id!r} ({_describe_terms(held, token)}); this instance will try to "
+        "reacquire the marker before its next update, and will stop writing if the other "
+        "process is newer"
+    )
+
+
+def check_can_acquire(
+    zone: str,
+    held: FencingToken | None,
+    token: FencingToken,
+    how: Takeover = Takeover(),
+    listed: Collection[str] = (),
+) -> None:
+    """Raise unless our ``token`` may replace ``held``, the token in the zone's ownership marker.
+
+    An existing marker may be replaced:
+
+    - by a token with the same owner id and a higher (epoch, term);
+    - by a single instance that wrote the marker before it was restarted;
+    - by another owner that the operator has told to adopt the zone.
+
+    ``listed`` has the managed names in the existing marker. Raises `ProviderRefusal` for another
+    owner id, and `FenceLost` if our token is not newer.
+    """
+    if held is None or held == token:
+        return
+    if held.owner_id != token.owner_id:
+        _check_owner(zone, held, token, how.over)
+        return
+    before, now = (held.epoch, held.term), (token.epoch, token.term)
+    is_single = before == now and token.term == SINGLETON_TERM
+    is_next_run = is_single and (how.runs is None or is_earlier_run(held.nonce, how.runs))
+    if before < now or is_next_run:
+        return
+    if listed and how.names and not set(listed) & set(how.names):
+        raise FenceLost(
+            f"another installation seems to use your owner id {held.owner_id!r}: the ownership "
+            f"marker of {zone} is newer than this instance's and lists names that are not "
+            f"configured here ({', '.join(sorted(listed)[:3])}); the zone will not be updated"
+        )
+    if is_single:
+        raise FenceLost(
+            f"the zone {zone} will not be updated: its ownership marker was written by a dnslb "
+            "process that this instance has no record of. Either another instance runs with a "
+            "copy of this state directory, or an old backup was restored here. "
+            f"{_RESET.format(zone=zone)}"
+        )
+    raise FenceLost(
+        f"the ownership marker of {zone} is held by another instance with owner id "
+        f"{held.owner_id!r} ({_describe_terms(held, token)}), so this instance does not update "
+        f"the zone. {_RESET.format(zone=zone)}"
+    )
+
+
+def _describe_terms(held: FencingToken, token: FencingToken) -> str:
+    """Compare the marker's token with ours by the first part in which they differ."""
+    if held.epoch != token.epoch:
+        return f"epoch {held.epoch}; ours is epoch {token.epoch}"
+    if held.term != token.term:
+        return f"term {held.term}; ours is term {token.term}"
+    return "same epoch and term as ours"
+
+
+def check_can_reset(zone: str, held: FencingToken | None, only: FencingToken | None) -> None:
+    """Raise `ProviderConflict` if the marker to remove (``held``) is not the expected one.
+
+    ``only`` is the token that the caller expects; None allows removing any marker.
+    """
+    if only is not None and held is not None and held != only:
+        raise ProviderConflict(
+            f"the ownership marker of {zone} was not removed, because it has changed since it "
+            f"was read (it now has owner id {held.owner_id!r}, epoch {held.epoch}, term "
+            f"{held.term})"
+        )
+
+
+def _check_owner(zone: str, held: FencingToken, token: FencingToken, over: str | None) -> None:
+    if held.owner_id not in (token.owner_id, over):
+        raise ProviderRefusal(
+            f"{zone} belongs to the owner id {held.owner_id!r}, but this installation "
+            f"uses {token.owner_id!r}, so the zone will not be updated. If this is the same "
+            f"installation, set owner-id = {held.owner_id!r}; if the other one has stopped, run "
+            f"'dnslb adopt {zone} --config FILE'"
+        )

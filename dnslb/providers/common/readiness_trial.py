@@ -1,0 +1,51 @@
+"""Helps providers check in advance that a failover would work, without writing anything.
+
+A provider passes simulated address withdrawals ("trial withdrawals") through the code that prepares
+its real writes, and returns what that code refuses as `ZoneReading.blockers`. No I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from dnslb.errors import ProviderRefusal
+from dnslb.model.dns.readiness import Blocker, blocker_of
+from dnslb.model.dns.records import Change, RRset, RRsetKey
+
+ADDRESS_TYPES = ("A", "AAAA")
+_PLACEHOLDER_VALUES = {
+    "A": ("192.0.2.254", "192.0.2.253"),
+    "AAAA": ("2001:db8::fffe", "2001:db8::fffd"),
+    "CNAME": ("a.dnslb.example.", "b.dnslb.example."),
+}
+"""The new values in a simulated failover; reserved for documentation (RFC 5737, 3849 and 2606)."""
+_REASON = "readiness check"
+
+
+def trial_withdrawal(rrset: RRset) -> Change:
+    """Return a change that withdraws the RRset's first address, for a dry run.
+
+    If the RRset has only one address or CNAME target, the change replaces that value instead.
+    """
+    others = (value for value in _PLACEHOLDER_VALUES[rrset.key.rtype] if value not in rrset.values)
+    values = rrset.values[1:] or (next(others),)
+    return Change(rrset.key, rrset, replace(rrset, values=values), _REASON, "health")
+
+
+def refused_changes(
+    changes: Iterable[Change], plan: Callable[[Change], object]
+) -> dict[RRsetKey, Blocker]:
+    """Pass each change to ``plan`` separately, and return a blocker for each refused change."""
+    blockers = {}
+    for change in changes:
+        try:
+            plan(change)
+        except ProviderRefusal as refusal:
+            blockers[change.key] = blocker_of(refusal)
+    return blockers
+
+
+def block_names(names: Iterable[str], blocker: Blocker) -> dict[RRsetKey, Blocker]:
+    """Return ``blocker`` for the A and AAAA RRsets of each name, whether they exist or not."""
+    return {RRsetKey(name, rtype): blocker for name in names for rtype in ADDRESS_TYPES}

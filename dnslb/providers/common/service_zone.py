@@ -1,0 +1,335 @@
+"""Zone data returned by a DNS service, and its interpretation for the managed names. No I/O.
+
+A managed name with unparsable records, or with more than plain records (a vendor's alias or a
+delegation), is marked as blocked. It is never treated as having no records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from dnslb.errors import OutcomeUnknown, ProviderConflict
+from dnslb.model.balancers.loadbalancer import address_of
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME
+from dnslb.model.dns.proxied_names import last_proxied_record
+from dnslb.model.dns.readiness import Blocker, WriteBlocked
+from dnslb.model.dns.records import Change, RecordAttributes, RRset, RRsetKey, WriteReceipt
+from dnslb.model.dns.wildcards import Wildcard
+from dnslb.model.election.lease import FencingToken
+from dnslb.model.names import ancestors, is_within, marker_name
+from dnslb.providers.common import marker
+from dnslb.providers.common.cname import (
+    cname_conflict,
+    conflict_error,
+    other_records_conflict,
+    stored_target,
+)
+from dnslb.providers.common.readiness_trial import block_names, refused_changes, trial_withdrawal
+
+VALUE_SHOWN_MAX = 60
+_ALIASES = frozenset({"ALIAS", "LUA", "PROCEED", "PROCEED_MUC", "URLFWD"})
+"""Vendor-specific record types that take a name's addresses from elsewhere."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceRecord:
+    """One DNS record, as read from a service."""
+
+    name: str
+    """The absolute name, normalized by `to_name`."""
+    rtype: str
+    ttl: int
+    value: str
+    raw: object = field(default=None, compare=False, repr=False)
+    """The service's original representation, for APIs that need it back to delete the record."""
+    attributes: str | None = None
+    """What else the service stores for the record (see `RecordAttributes`); None if nothing can be.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class ZoneContents:
+    """The raw result of reading a zone from a service."""
+
+    records: Sequence[ServiceRecord]
+    """All records at the requested names."""
+    total: int
+    """The number of records in the whole zone."""
+    refused: Mapping[str, Blocker] = field(default_factory=dict)
+    """Names that cannot be written for a service-specific reason."""
+    basis: object = field(default=None, compare=False, repr=False)
+    """Opaque service-specific data from this read, passed back to the service with a change."""
+    unready: Blocker | None = None
+    """A reason why failover would not work anywhere in this zone, or None.
+
+    Writes are still attempted, because they do no harm.
+    """
+    wildcards: Mapping[str, Wildcard] = field(default_factory=dict)
+    """The wildcards that cover the requested names, as returned by `find_wildcards`."""
+    proxied: frozenset[str] = frozenset()
+    """The names whose traffic the service proxies; see `ZoneReading.proxied`."""
+    no_cname: Mapping[str, Blocker] = field(default_factory=dict)
+    """Names at which no CNAME may be written, for a reason that ``records`` do not show."""
+    proxies_apex: bool = False
+    """Whether the apex may have a proxied CNAME, for which the service returns addresses."""
+
+
+@dataclass(frozen=True, slots=True)
+class RRsetEdit:
+    """A change to one RRset: replace its ``present`` records with ``values``.
+
+    If ``values`` is empty, the RRset is deleted.
+    """
+
+    key: RRsetKey
+    present: tuple[ServiceRecord, ...]
+    ttl: int
+    values: tuple[str, ...]
+    proxied: bool | None = None
+    """Whether new records must be proxied; None if the name's setting is unknown."""
+    attributes: RecordAttributes = ()
+    """See `Change.attributes`."""
+
+
+def names_to_read(zone: str, names: Iterable[str]) -> frozenset[str]:
+    """Return ``names``, the marker's name, and the ancestors at which a delegation could be."""
+    cuts = {cut for name in names for cut in ancestors(name, zone)}
+    return frozenset({*names, *cuts, marker_name(zone)})
+
+
+class ZoneSnapshot:
+    """A parsed snapshot of the relevant part of a zone: the records at ``names`` and the marker.
+
+    ``who`` is the service's name, for messages.
+    """
+
+    def __init__(self, who: str, zone: str, names: frozenset[str], contents: ZoneContents) -> None:
+        self.zone = zone
+        self.names = names
+        self.contents = contents
+        self.marker = RRsetKey(marker_name(zone), "TXT")
+        # The names that cannot be written, with the reason.
+        self.refused: dict[str, Blocker] = {}
+        # The target of each name that has a CNAME or a vendor-specific alias record.
+        self.cnames: dict[str, str] = {}
+        # The record types that exist at each of ``names`` that has any.
+        self.rtypes: dict[str, set[str]] = {}
+        self._who = who
+        self._records: dict[RRsetKey, list[ServiceRecord]] = {}
+        for record in contents.records:
+            self._add(record)
+        self.refused |= {name: why for name, why in contents.refused.items() if name in names}
+        self.rrsets = {key: _rrset(key, self._records[key]) for key in sorted(self._records)}
+        marks = self.rrsets.pop(self.marker, None)
+        self.marker_texts = () if marks is None else marks.values
+
+    def _add(self, record: ServiceRecord) -> None:
+        name, rtype = key = RRsetKey(record.name, record.rtype)
+        if key == self.marker:
+            self._store_record(record, _unquoted(record.value))
+        elif rtype == "NS" and name != self.zone:
+            self._block_names_below(name, f"is at or below the NS records of {name}")
+        elif rtype == "DNAME":
+            self._block_names_below(name, f"is below the DNAME record of {name}", but=name)
+        if name not in self.names:
+            return
+        self.rtypes.setdefault(name, set()).add(rtype)
+        if rtype in ADDRESS_RTYPES:
+            self._add_address(key, record)
+        elif rtype == CNAME:
+            self.cnames[name] = record.value.removesuffix(".")
+            self._store_record(record, stored_target(record.value))
+        elif rtype in _ALIASES or "/" in rtype:  # A slash marks a vendor type, as in Route53/ALIAS.
+            self.cnames[name] = record.value.removesuffix(".")
+            self.refused[name] = Blocker(
+                f"{name} has a record of type {rtype} at {self._who}, which cannot coexist "
+                "with dnslb's address records",
+                "delete that record, or remove the name from the configuration",
+            )
+
+    def _block_names_below(self, cut: str, why: str, but: str = "") -> None:
+        """Block all managed names at or below ``cut``, except for the name ``but``."""
+        for name in self.names - {but}:
+            if is_within(name, cut):
+                self.refused[name] = Blocker(
+                    f"{name} {why}, so the zone {self.zone} does not serve it",
+                    f"delete that record at {cut}, or remove the name from the configuration",
+                )
+
+    def _add_address(self, key: RRsetKey, record: ServiceRecord) -> None:
+        address = address_of(record.value, key.rtype)
+        if address is None:
+            self.refused[key.name] = Blocker(
+                f"{key} has the invalid address {record.value[:VALUE_SHOWN_MAX]!r} at {self._who}",
+                "correct the record manually",
+            )
+            address = record.value
+        self._store_record(record, address)
+
+    def _store_record(self, record: ServiceRecord, value: str) -> None:
+        """Store ``record``, using ``value``, the normalized form of its value."""
+        kept = record if value == record.value else replace(record, value=value)
+        self._records.setdefault(RRsetKey(record.name, record.rtype), []).append(kept)
+
+    def attributes(self, keys: Iterable[RRsetKey]) -> dict[RRsetKey, RecordAttributes]:
+        """Return the record attributes of those RRsets in ``keys`` that have any."""
+        found = {}
+        for key in keys:
+            records = self._records.get(key, ())
+            if known := {r.value: r.attributes for r in records if r.attributes is not None}:
+                found[key] = tuple(sorted(known.items()))
+        return found
+
+    @property
+    def token(self) -> FencingToken | None:
+        """The token of the newest ownership marker, or None if the zone has no marker.
+
+        Raises `ProviderRefusal` if the markers are invalid or conflict with each other.
+        """
+        return marker.newest_token(self.zone, self.marker_texts)
+
+    def cname_conflict(self, name: str) -> Blocker | None:
+        """Return why ``name`` cannot hold a CNAME, or None if it can."""
+        rtypes = self.rtypes.get(name, set())
+        may_be_proxied = name in self.contents.proxied or CNAME not in rtypes
+        if name == self.zone and self.contents.proxies_apex and may_be_proxied:
+            # Clients never see this CNAME, so only address records are in its way.
+            conflict = other_records_conflict(name, rtypes.intersection(ADDRESS_RTYPES))
+        else:
+            conflict = cname_conflict(name, self.zone, rtypes)
+        if conflict is not None and name != self.zone:
+            # Prefer the service's own reason, because its fix may have to come first.
+            conflict = self.contents.refused.get(name, conflict)
+        conflict = conflict or self.contents.no_cname.get(name)
+        return conflict and replace(conflict, is_conflict=True)
+
+    # ---------------------------------------------------------------------- before and after
+
+    def edit(self, key: RRsetKey, ttl: int, values: Iterable[str]) -> RRsetEdit:
+        return RRsetEdit(key, tuple(self._records.get(key, ())), ttl, tuple(values))
+
+    def edits(self, changes: Iterable[Change]) -> list[RRsetEdit]:
+        """Convert the ``changes`` of a plan into edits of this zone's records.
+
+        Raises `ProviderRefusal` if a name is blocked, and `ProviderConflict` if the records differ
+        from what the plan expects.
+        """
+        edits, changes = [], list(changes)
+        self._check_proxied(changes)
+        for change in changes:
+            name, after = change.key.name, change.after
+            is_cname = change.key.rtype == CNAME
+            if is_cname and after is not None and (conflict := self.cname_conflict(name)):
+                raise conflict_error(conflict, self.zone)
+            if (why := self.refused.get(name)) is not None:
+                raise WriteBlocked(why, f"nothing was written to {self.zone}: {why}")
+            if self.rrsets.get(change.key) != change.before:
+                raise ProviderConflict(
+                    f"{change.key} in {self.zone} has changed since it was read, so nothing "
+                    "was written"
+                )
+            if after is not None and not is_cname and name in self.cnames:
+                raise ProviderConflict(
+                    f"{name} in {self.zone} has become a CNAME since it was read, so nothing was "
+                    "written"
+                )
+            edit = self.edit(change.key, *((after.ttl, after.values) if after else (0, ())))
+            proxied = name in self.contents.proxied or change.proxied
+            edits.append(replace(edit, proxied=proxied, attributes=change.attributes))
+        return edits
+
+    def _check_proxied(self, changes: Sequence[Change]) -> None:
+        """Raise `WriteBlocked` if ``changes`` remove the last address of a name whose traffic the
+        service proxies (such as Cloudflare), unless the operator released that name.
+        """
+        removed = {c.key.name for c in changes if c.after is None and c.cause != "release"}
+        for name in sorted(removed & self.contents.proxied):
+            after = self.rrsets | {change.key: change.after for change in changes}
+            if not any(after.get(RRsetKey(name, rtype)) for rtype in ADDRESS_RTYPES):
+                why = last_proxied_record(name)
+                raise WriteBlocked(why, f"nothing was written to {self.zone}: {why}")
+
+    def trial_withdrawals(self, names: Collection[str]) -> list[Change]:
+        """Return a simulated address withdrawal for each RRset at ``names``, to test that failover
+        works.
+
+        RRsets that cannot coexist with the other records at their name are skipped.
+        """
+        return [
+            trial_withdrawal(rrset)
+            for key, rrset in self.rrsets.items()
+            if key.name in names
+            if not (
+                self.cname_conflict(key.name) if key.rtype == CNAME else key.name in self.cnames
+            )
+        ]
+
+    def blockers(self, names: Collection[str]) -> dict[RRsetKey, Blocker]:
+        """Return the RRsets at ``names`` that could not fail over, each with the reason."""
+        unready = self.contents.unready
+        found = {} if unready is None else block_names(names, unready)
+        for name, blocker in self.refused.items():
+            if name in names:  # Report a blocked name even if it has no addresses yet.
+                found |= block_names([name], blocker)
+        trials = self.trial_withdrawals(names)
+        return found | refused_changes(trials, lambda change: self.edits([change]))
+
+    def confirm_changes(self, changes: Sequence[Change], *, keeps_ttls: bool) -> WriteReceipt:
+        """Return the receipt for ``changes`` if this snapshot, read after the write, shows them.
+
+        If the service stored a different TTL, the receipt carries a notice. With ``keeps_ttls``, an
+        RRset that still has its old TTL counts as not yet written. Raises `OutcomeUnknown` if no
+        change is visible yet, and `ProviderConflict` for any other mismatch.
+        """
+        stand = [self.rrsets.get(change.key) for change in changes]
+        for change, rrset in zip(changes, stand, strict=True):
+            is_pending = keeps_ttls and rrset == change.before != change.after
+            if _values(rrset) != _values(change.after) or is_pending:
+                raise self._mismatch_error(changes, stand, change.key)
+        kept = tuple(rrset for rrset in stand if rrset is not None)
+        notices = _ttl_notices(changes, stand, self.contents.proxied)
+        proxied = self.contents.proxied.intersection(change.key.name for change in changes)
+        return WriteReceipt(rrsets=kept, notices=tuple(notices), proxied=proxied)
+
+    def _mismatch_error(
+        self, changes: Sequence[Change], stand: Sequence[RRset | None], key: RRsetKey
+    ) -> OutcomeUnknown | ProviderConflict:
+        if stand == [change.before for change in changes]:
+            return OutcomeUnknown(
+                f"{self._who} accepted the update of {self.zone} but still returns the old "
+                "records; the zone will be read again"
+            )
+        return ProviderConflict(
+            f"{key} in {self.zone} differs from what dnslb just wrote: another writer is "
+            "changing it too"
+        )
+
+
+def _unquoted(value: str) -> str:
+    """Strip the surrounding quotes that only some services put on TXT values."""
+    if len(value) >= 2 and value[0] == value[-1] == '"':
+        return value[1:-1]
+    return value
+
+
+def _rrset(key: RRsetKey, records: Iterable[ServiceRecord]) -> RRset:
+    ttl = min(record.ttl for record in records)
+    return RRset(key, ttl, tuple(sorted({record.value for record in records})))
+
+
+def _values(rrset: RRset | None) -> tuple[str, ...]:
+    return () if rrset is None else rrset.values
+
+
+def _ttl_notices(
+    changes: Iterable[Change], stand: Iterable[RRset | None], proxied: Collection[str]
+) -> Iterator[str]:
+    for change, rrset in zip(changes, stand, strict=True):
+        if change.key.name in proxied:
+            continue  # The TTL of a proxied name is fixed, and does not delay a failover.
+        if rrset is not None and change.after is not None and rrset.ttl != change.after.ttl:
+            yield (
+                f"the provider stored {change.key} with TTL {rrset.ttl} instead of "
+                f"{change.after.ttl}; set ttl = {rrset.ttl} for this name"
+            )

@@ -1,0 +1,171 @@
+"""Diagnoses failed HTTP checks: reports what was requested and which setting would help.
+
+An endpoint that has never been healthy is often just checked with the wrong protocol, path or Host
+header. A setting is suggested only after a trial request has succeeded with it. Diagnosis runs once
+per failure, in the background.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Collection, Iterator
+from dataclasses import replace
+
+import trio
+
+from dnslb.advice.check_failures import cause_advice
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.auto_checks import is_page_check
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.http_options import HttpOptions
+from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
+from dnslb.model.sanitize_text import excerpt
+from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.codec import HUNG_UP, NOT_HTTP
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.request_pacer import GAP_S
+from dnslb.sources.prober.result import CheckFailed, CheckResult
+
+# An unclosed element or comment extends to the end of the page, as in a browser. If it failed to
+# match instead, the search would restart at each later "<" and take quadratic time.
+_MARKUP = re.compile(
+    rb"<head\b.*?(?:</head\s*>|(?=<body\b)|\Z)|<(script|style)\b.*?(?:</\1\s*>|\Z)"
+    rb"|<!--.*?(?:-->|\Z)|<[^<>]*>",
+    re.DOTALL | re.IGNORECASE,
+)
+_UNAUTHORIZED = Reason("status", status=401)
+_SET_SERVER_NAME = "set server-name to a name in the certificate"
+_CERTIFICATE_FIXES = {
+    http.SELF_SIGNED: "set ca to trust it",
+    http.WRONG_ADDRESS: _SET_SERVER_NAME,
+    Reason("certificate-name"): _SET_SERVER_NAME,
+}
+
+
+def is_worth_diagnosing(monitor: Monitor, why: Reason, *, has_lived: bool) -> bool:
+    """Return whether to look for the cause of a failed check.
+
+    Most failures of auto-detected checks are skipped, because auto-detection has its own
+    explanations.
+    """
+    if not is_page_check(monitor) or http.is_body_mismatch(monitor, why):
+        return True
+    return why in (HUNG_UP.reason, NOT_HTTP.reason) and not has_lived
+
+
+async def diagnose(
+    monitor: Monitor, names: Collection[str], trust: TrustStore, why: Reason, *, has_lived: bool
+) -> str | Reason:
+    """Return a reason that replaces ``why`` if the cause is found, or else text to append to it."""
+    if not has_lived and (cause := await find_mismatch(monitor, trust, why)):
+        return cause._replace(detail=_advice(monitor, cause))
+    if http.is_body_mismatch(monitor, why) and is_page_check(monitor):
+        words = await _body_excerpt(monitor, trust, names)
+        return f'; received "{words}"' if words else ""
+    if is_page_check(monitor):
+        return ""
+    return _advice(monitor, why) or await explain(monitor, names, trust, why, has_lived=has_lived)
+
+
+def _advice(monitor: Monitor, why: Reason) -> str:
+    if why.cause is None or is_page_check(monitor):
+        return ""
+    return f"; {cause_advice(why.cause)}"
+
+
+async def explain(
+    monitor: Monitor, names: Collection[str], trust: TrustStore, why: Reason, *, has_lived: bool
+) -> str:
+    """Return diagnostic text to append to ``why``, the reason of a check with a bad response.
+
+    The text has no parentheses, because alerts and logs put the whole reason in parentheses. It
+    names the path only if the endpoint's URL does not show it.
+    """
+    asked = ""
+    if not monitor.path and not why.redirected_to and why.kind == "status":
+        asked = f" for the default path {DEFAULT_PATH}"
+    if not has_lived and http.expression_of(monitor) is None:
+        for attempt, settings in _attempts(monitor, names):
+            if why.may_be_rate_limit:
+                await trio.sleep(GAP_S)
+            with trio.move_on_after(monitor.timeout_s):
+                if (await http.check(attempt, trust, names)).healthy:
+                    return f"{asked}; the check passes with {' and '.join(settings)}"
+    if not has_lived and (fix := _CERTIFICATE_FIXES.get(why)):
+        return f"; {fix}"
+    if why == NOT_HTTP.reason:
+        return f"; to check only the port, use tcp://{monitor.host_port}"
+    if why == _UNAUTHORIZED and _has_login(monitor):
+        return f"{asked}; the server rejects the configured user and password"
+    if why == _UNAUTHORIZED and not has_lived:
+        return f"{asked}; set user and password, or add 401 to expect"
+    is_redirect = why.leads_to or why == http.TOO_MANY_REDIRECTS.reason
+    words = "" if is_redirect else await _body_excerpt(monitor, trust, names)
+    if not words:
+        return asked
+    if why.kind == "status":
+        return f'{asked}, body "{words}"'
+    where = "" if monitor.path else f" from the default path {DEFAULT_PATH}"
+    return f'; received "{words}"{where}'
+
+
+def _has_login(monitor: Monitor) -> bool:
+    headers = monitor.http.headers if monitor.http is not None else ()
+    return any(name.lower() == "authorization" for name, _ in headers)
+
+
+def _attempts(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monitor, list[str]]]:
+    """Yield variants of the monitor to try, each with the settings that would configure it."""
+    if monitor.http is not None and monitor.http.method == "POST":
+        return
+    hosts = [monitor.host_header, *[name for name in names if _is_host(name)][:1]]
+    paths = [monitor.path, *(["/"] if monitor.path in ("", DEFAULT_PATH) else [])]
+    protocols = [monitor.protocol]
+    if monitor.protocol == "http":
+        protocols.append("https")
+    # never send custom headers in clear text
+    elif monitor.http is None or not monitor.http.headers:
+        protocols.append("http")
+    for protocol in protocols:
+        for path in paths:
+            for host in dict.fromkeys(hosts):
+                attempt = replace(monitor, protocol=protocol, path=path, host_header=host)
+                settings = [] if attempt.url == monitor.url else [attempt.url]
+                if host != monitor.host_header:
+                    settings.append(f'host-header = "{host}"')
+                if settings:
+                    yield attempt, settings
+
+
+def _is_host(name: str) -> bool:
+    try:
+        to_address(name)
+    except InvalidValue:
+        return not name.startswith("*")
+    return False
+
+
+async def _body_excerpt(monitor: Monitor, trust: TrustStore, names: Collection[str]) -> str:
+    """Return the start of the body that the check gets after redirects; see `excerpt_of`."""
+    options = monitor.http or HttpOptions()
+    if options.headers or options.method == "HEAD":
+        return ""  # some servers echo rejected credentials
+    # Read the body of every response except a redirect that the check would follow.
+    expect = (200, 299, 400, 599, *monitor.expect)
+    any_answer = replace(monitor, expect=expect, http=replace(options, body="any"))
+    place = http.first_target(monitor)
+    with contextlib.suppress(CheckFailed), trio.move_on_after(monitor.timeout_s):
+        for _ in range(http.REQUESTS_MAX):
+            answer = await http.send_request(any_answer, place, trust, None)
+            outcome = http.evaluate_response(any_answer, place, answer, names)
+            if isinstance(outcome, CheckResult):
+                return excerpt_of(answer.body)
+            place = outcome
+    return ""
+
+
+def excerpt_of(page: bytes) -> str:
+    """Return the start of a page as plain text; "" if it might contain a secret."""
+    return excerpt(" ".join(_MARKUP.sub(b" ", page).decode(errors="replace").split()))

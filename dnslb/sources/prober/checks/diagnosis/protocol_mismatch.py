@@ -1,0 +1,67 @@
+"""Finds out whether an HTTP check fails because the server expects HTTP/2 or a PROXY header."""
+
+from __future__ import annotations
+
+import contextlib
+import ssl
+
+import trio
+
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.net.http2_preface import PREFACE
+from dnslb.sources.prober.checks import proxy_header
+from dnslb.sources.prober.checks.buffered_connection import Connection
+from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import (
+    EXPECTS_PROXY,
+    expects_proxy_protocol,
+)
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.codec import HUNG_UP
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.result import CheckFailed
+
+# Each side begins with a SETTINGS frame: a length, then this type, flags and stream (RFC 9113 3.4).
+_SETTINGS = b"\x04" + bytes(5)
+_GREETING = PREFACE + b"\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS
+
+
+async def find_mismatch(monitor: Monitor, trust: TrustStore, why: Reason) -> Reason | None:
+    """Return a reason that names the protocol the server expects, if that explains ``why``."""
+    if why.kind not in ("not-http", "other") or why.cause or why.redirected_to:
+        return None
+    if http.is_body_mismatch(monitor, why):
+        return None
+    with contextlib.suppress(CheckFailed), trio.move_on_after(monitor.timeout_s):
+        if await _speaks_only_http2(monitor, trust, why):
+            # Keep the kind "not-http", by which auto-detection falls back to a TCP check.
+            return Reason(why.kind, cause="http2")
+    has_hung_up = why == HUNG_UP.reason
+    return EXPECTS_PROXY if has_hung_up and await expects_proxy_protocol(monitor) else None
+
+
+async def _speaks_only_http2(monitor: Monitor, trust: TrustStore, why: Reason) -> bool:
+    if monitor.protocol == "http":
+        return why.kind == "not-http" and await _responds_to_preface(monitor)
+    if await _negotiate(monitor, trust.context_for(monitor)) == "http/1.1":
+        return False
+    return await _negotiate(monitor, await trust.http2_context(monitor)) == "h2"
+
+
+async def _responds_to_preface(monitor: Monitor) -> bool:
+    with await proxy_header.connect(monitor) as sock:
+        connection = Connection(sock)
+        await connection.send(_GREETING)
+        return (await connection.read(3 + len(_SETTINGS))).endswith(_SETTINGS)
+
+
+async def _negotiate(monitor: Monitor, context: ssl.SSLContext) -> str | None:
+    """Return the protocol that the server selects with ALPN; None if the handshake fails."""
+    with await proxy_header.connect(monitor) as sock:
+        try:
+            plain = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
+            stream = await http.handshake(http.first_target(monitor), plain, context, None, monitor)
+        except (CheckFailed, OSError, trio.BrokenResourceError):
+            return None
+        selected: str | None = stream.selected_alpn_protocol()
+        return selected

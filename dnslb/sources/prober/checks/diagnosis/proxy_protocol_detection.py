@@ -1,0 +1,55 @@
+"""Finds out whether a web server that hangs up on checks expects the PROXY protocol."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import ssl
+
+import trio
+
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks import tcp
+from dnslb.sources.prober.checks.proxy_header import LOCAL_HEADER
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.codec import CheckExchange
+from dnslb.sources.prober.result import CheckFailed
+
+EXPECTS_PROXY = Reason("other", cause="proxy-protocol")
+# Matches a reply that shows that the server understood the request: a TLS handshake record, or any
+# HTTP status except 400, 501 and 505.
+_VALID_REPLY = re.compile(rb"\x16\x03|HTTP/1\.[01] (?!400|501|505)")
+
+
+async def expects_proxy_protocol(monitor: Monitor) -> bool:
+    """Return whether the server responds to a request that is preceded by a PROXY header.
+
+    Makes one connection, within the monitor's timeout, and sends no configured headers.
+    """
+    if monitor.proxy_protocol:
+        return False  # The check sends a header already, so a missing one is not the cause.
+    place = http.first_target(monitor)
+    if place.secure:
+        request = _client_hello(place.host)
+    else:
+        request = CheckExchange(
+            place.target, place.authority, monitor, False, is_open=True, method="GET"
+        ).request
+    with trio.move_on_after(monitor.timeout_s):
+        try:
+            with await tcp.connect(monitor.host, monitor.port) as sock:
+                stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
+                await stream.send_all(LOCAL_HEADER + request)
+                return _VALID_REPLY.match(await stream.receive_some(http.CHUNK)) is not None
+        except (CheckFailed, OSError, trio.BrokenResourceError):
+            return False
+    return False
+
+
+def _client_hello(server_name: str) -> bytes:
+    outgoing = ssl.MemoryBIO()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    with contextlib.suppress(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname=server_name).do_handshake()
+    return outgoing.read()

@@ -1,0 +1,84 @@
+"""One-off conversations with a server, by which ``dnslb init`` and ``dnslb check`` recognize it."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, TypeVar
+
+import trio
+
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks import proxy_header, tls
+from dnslb.sources.prober.checks.buffered_connection import Connection
+from dnslb.sources.prober.checks.services import mysql
+from dnslb.sources.prober.checks.tcp_script import goodbye_for
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.result import CheckFailed, CheckResult
+
+CONNECT_S_MAX = 3.0
+LOGIN_S_MAX = 2.0
+
+T = TypeVar("T")
+
+
+class Sample(NamedTuple):
+    """The first data from a server."""
+
+    data: bytes = b""
+    """The bytes received; empty if the server sent nothing or closed the connection."""
+    login: CheckResult | None = None
+    """The result of logging in, if ``data`` is a MySQL greeting."""
+    login_error: bytes = b""
+    """The error packet with which MySQL refused the login."""
+
+
+async def sample_response(
+    monitor: Monitor, request: bytes, wait_s: float, trust: TrustStore | None = None
+) -> Sample | None:
+    """Send ``request``, which may be empty, and wait up to ``wait_s`` for the server's first data.
+
+    Returns None if the connection fails. With ``trust``, the conversation runs inside TLS. A MySQL
+    handshake is always finished, because unfinished ones get this host blocked.
+    """
+    sample: Sample | None = None
+
+    async def talk(connection: Connection) -> bytes:
+        nonlocal sample
+        sample = Sample()
+        with contextlib.suppress(CheckFailed), trio.move_on_after(wait_s):
+            await connection.send(request)
+            await connection.receive_more()
+        sample = Sample(bytes(connection.buffer))
+        if mysql.is_greeting(sample.data):
+            with contextlib.suppress(CheckFailed), trio.move_on_after(LOGIN_S_MAX):
+                sample = Sample(sample.data, *await mysql.log_in_once(connection))
+        return goodbye_for(request, sample.data)
+
+    with contextlib.suppress(CheckFailed), trio.move_on_after(CONNECT_S_MAX) as connecting:
+
+        async def begin(connection: Connection) -> bytes:
+            connecting.deadline = math.inf
+            return await talk(connection)
+
+        if trust is not None:
+            await tls.run(monitor, trust, None, begin)
+        else:
+            with await proxy_header.connect(monitor) as sock:
+                connection = Connection(sock)
+                await connection.close_politely(await begin(connection), math.inf)
+    return sample
+
+
+async def ask_server(
+    monitor: Monitor, question: Callable[[Connection], Awaitable[T]], timeout_s: float
+) -> T | None:
+    """Run ``question`` on a new connection; return None if that fails or times out."""
+    with contextlib.suppress(CheckFailed), trio.move_on_after(timeout_s):
+        connection = Connection(await proxy_header.connect(monitor))
+        with connection.sock:
+            answer = await question(connection)
+            await connection.close_politely(b"", math.inf)
+            return answer
+    return None

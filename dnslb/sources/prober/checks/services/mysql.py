@@ -1,0 +1,186 @@
+"""The ``mysql`` check, which logs in to MySQL or MariaDB as ``dnslb``, without a password.
+
+The server blocks a host after ``max_connect_errors`` (100) connections that end during the
+handshake, and only a successful login resets that count. So this check never abandons a handshake:
+
+- It always answers the greeting. A refused login does not count, and shows that the server works.
+- fail2ban counts refused logins, so after one the check waits `REFUSED_RETRY_S` before the next.
+  Meanwhile it tests the port with a half-open connection, which the server never sees.
+- A check that times out leaves its connection to the next one. New connections would pile up in the
+  backlog of a hung server, and all be counted when it resumes.
+"""
+
+from __future__ import annotations
+
+import math
+import select
+import socket
+import struct
+from functools import partial
+
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.net.clock import mono_s
+from dnslb.sources.prober.checks import proxy_header, service_base, tcp
+from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
+from dnslb.sources.prober.checks.service_base import (
+    Reply,
+    ServerState,
+    ServerStates,
+    Session,
+    passes_despite,
+    quoted,
+)
+from dnslb.sources.prober.checks.web.http import CheckServices
+from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
+
+REFUSED_RETRY_S = 300.0
+"""How long to wait before logging in again after the server refused a login.
+
+By default, fail2ban bans a host after five failures in ten minutes. This stays below that, with
+room for `dnslb check`.
+"""
+REFUSED = CheckResult(True, Reason("login-refused"))
+
+# CLIENT_LONG_PASSWORD, CLIENT_PROTOCOL_41, CLIENT_SECURE_CONNECTION and CLIENT_PLUGIN_AUTH
+_CAPABILITIES = 0x1 | 0x200 | 0x8000 | 0x80000
+_LOGIN = struct.pack("<IIB23x", _CAPABILITIES, 1 << 24, 33) + b"dnslb\0\0mysql_native_password\0"
+_QUIT = b"\x01"
+_GREETING, _OK, _AUTH_SWITCH, _ERROR = b"\x0a", b"\x00", b"\xfe", b"\xff"
+_PACKET_BYTES_MAX = 1024
+_OFFLINE_MODE = 3032
+_CANNOT_SERVE = {
+    1040: "too many connections",
+    1041: "out of memory",
+    1047: "not ready for queries",  # a Galera node that is not part of the primary component
+    1053: "shutting down",
+    1135: "cannot create a thread",
+    2003: "the router cannot reach a server",
+    _OFFLINE_MODE: "offline mode",
+    3168: "not available",
+}
+_LOGIN_REFUSED = (1044, 1045, 1698)
+"""The errors that an account for the check can resolve."""
+_HOST_REJECTED = (1129, 1130)
+"""The errors by which a working server rejects this host, instead of sending a greeting."""
+
+
+def is_greeting(data: bytes) -> bool:
+    """Return whether the first bytes from a server are those of MySQL or MariaDB."""
+    return data[2:4] == b"\0\0" and data[4:5] in (_GREETING, _ERROR)
+
+
+async def check(
+    monitor: Monitor, states: ServerStates, keeper: CheckServices | None
+) -> CheckResult:
+    """Run one check. The caller enforces the timeout."""
+    until = service_base.soft_deadline(monitor)
+    state = states.of(monitor)
+    async with state.lock:
+        if (connection := state.unfinished) is None:
+            is_resting = mono_s() < state.refused_at + REFUSED_RETRY_S
+            try:
+                sock = await tcp.connect(monitor.host, monitor.port, half_open=is_resting)
+            except CheckFailed as failure:
+                return failure.result
+            # The server refused a login recently, so only test the port: close the half-open
+            # connection before MySQL sees it. If the greeting has already arrived because this
+            # process was slow, MySQL has seen the connection, so finish the login instead.
+            if is_resting and not _has_data(sock):
+                sock.close()
+                return state.refusal
+            _keep_alive(sock)
+            proxy_header.send_header(sock, monitor)
+            connection = state.unfinished = Session(sock, monitor)
+        if keeper is not None:
+            keeper.connected()
+        return (await service_base.judge(partial(_finish, state), connection, states, until)).result
+
+
+async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:
+    """Finish a MySQL handshake, so that the server does not count it as an error of this host.
+
+    Returns the result, and the server's error packet if it sent one. Raises `CheckFailed`.
+    """
+    state = ServerState()
+    return await _log_in(connection, state), state.last_error
+
+
+def _has_data(sock: socket.socket) -> bool:
+    poll = select.poll()
+    poll.register(sock, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+def _keep_alive(sock: socket.socket) -> None:
+    """Make the kernel notice within seconds if the server's host goes away or reboots."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in ((socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1)):
+        sock.setsockopt(socket.IPPROTO_TCP, option, value)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 5000)
+
+
+async def _finish(state: ServerState, session: Session) -> Reply:
+    """Finish the handshake and close the connection; if cancelled, leave it for the next check."""
+    try:
+        reply = Reply(await _log_in(session, state))
+    except CheckFailed:
+        _close(state, session)
+        raise
+    _close(state, session)
+    return reply
+
+
+def _close(state: ServerState, session: Session) -> None:
+    # The server sends nothing more, so there is no need to wait for it to close.
+    tcp.close_gracefully(session.sock)
+    state.close()
+
+
+async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
+    state.refused_at = -math.inf
+    while True:
+        number, payload = await _read_packet(connection)
+        kind = payload[:1]
+        if kind == _ERROR:
+            state.last_error = payload
+            return _result_of_error(payload, state)
+        if kind == _GREETING and not state.has_sent_login:
+            state.has_sent_login = True
+            await connection.send(_packet(number + 1, _LOGIN))
+        elif kind == _AUTH_SWITCH and state.has_sent_login:
+            await connection.send(_packet(number + 1, b""))  # send an empty password
+        elif kind == _OK and state.has_sent_login:
+            await connection.send(_packet(0, _QUIT))
+            return SUCCESS
+        else:
+            raise unexpected("MySQL")
+
+
+def _result_of_error(packet: bytes, state: ServerState) -> CheckResult:
+    code = int.from_bytes(packet[1:3], "little")
+    message = packet[9:] if packet[3:4] == b"#" else packet[3:]  # "#" precedes an SQLSTATE
+    if b"in offline mode" in message:  # newer versions have several codes for it
+        code = _OFFLINE_MODE
+    if code in _CANNOT_SERVE:
+        return failed(f"MySQL responded with error {code}, {_CANNOT_SERVE[code]}")
+    error = f"{code} {quoted(message)}"
+    if not state.has_sent_login:
+        return SUCCESS if code in _HOST_REJECTED else passes_despite(error)
+    state.refused_at = mono_s()
+    unlisted = passes_despite(f"{error}; next login in 5 minutes")
+    state.refusal = REFUSED if code in _LOGIN_REFUSED else unlisted
+    return state.refusal
+
+
+def _packet(number: int, payload: bytes) -> bytes:
+    return len(payload).to_bytes(3, "little") + bytes([number % 256]) + payload
+
+
+async def _read_packet(connection: Connection) -> tuple[int, bytes]:
+    """Return the sequence number and payload of the next packet."""
+    length = int.from_bytes(await connection.peek(3), "little")
+    if length > _PACKET_BYTES_MAX:
+        raise unexpected("MySQL")
+    packet = await connection.read(4 + length)
+    return packet[3], packet[4:]

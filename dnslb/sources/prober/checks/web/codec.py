@@ -1,0 +1,389 @@
+"""Builds the HTTP request of a health check and parses the response. No I/O.
+
+The parser reads only what it needs: the status line and, if the monitor checks it, the body.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Generator
+from dataclasses import replace
+from functools import lru_cache
+from typing import NamedTuple
+
+from dnslb import __version__
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.http_options import HttpOptions, Method
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.response_origin import (
+    SIGN_HEADERS,
+    STOCK_PAGE_BYTES_MAX,
+    OriginSign,
+    is_stale,
+    origin_of,
+)
+from dnslb.sources.prober.checks.web.body_decoding import decompress, to_utf8
+from dnslb.sources.prober.result import CheckFailed, CheckResult, failed
+
+HEAD_BYTES_MAX = 300 * 1024
+"""The size limit of the status line and headers, including 1xx responses; the same as in curl."""
+BODY_BYTES_MAX = 32 * 1024
+"""The largest response body that is read and discarded to keep a connection open."""
+SEARCHED_BYTES_MAX = 64 * 1024
+"""How many bytes of the body are searched for the expected text or regular expression."""
+SWITCHING_PROTOCOLS = 101
+HUNG_UP = failed("connection closed without a response")
+NOT_HTTP = CheckResult(False, Reason("not-http"))
+
+_REDIRECTS = frozenset({301, 302, 303, 307, 308})
+_WITHOUT_BODY = frozenset({204, 304})
+# Matches the headers that we use, including obsolete line folding (RFC 9112 5.2).
+_HEADER = re.compile(
+    rb"\n(location|connection|content-(?:length|type|encoding)|transfer-encoding)"
+    rb"[ \t]*:([^\n]*(?:\n[ \t][^\n]*)*)",
+    re.IGNORECASE,
+)
+_ANY_HEADER = re.compile(r"^([^\s:]+)[ \t]*:(.*)", re.MULTILINE)
+_ORIGIN_HEADER = re.compile(rb"\n(?:%b):[^\n]{0,200}" % SIGN_HEADERS.encode(), re.IGNORECASE)
+_LINE_END = re.compile(rb"\r?\n")
+_BLANK_LINE = re.compile(rb"\n\r?\n")
+# As lenient as curl: any letter case, an optional reason phrase, and any non-digit after the code.
+_STATUS_LINE = re.compile(
+    rb"HTTP/(?:1\.[01]|[23](?:\.0)?) +([1-9][0-9]{2})(?![0-9])", re.IGNORECASE
+)
+_ORIGIN_HEADER_BYTES_MAX = 2048
+_PREFIX = b"HTTP/"
+_CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,8}")
+_HEADERS_TOO_LONG = failed(f"the response headers exceed {HEAD_BYTES_MAX} bytes")
+
+
+class CheckResponse(NamedTuple):
+    """The parts of an HTTP response that a health check needs."""
+
+    status: int
+    is_expected: bool
+    location: bytes = b""
+    """The raw Location header of a redirect to follow; otherwise empty."""
+    is_http_1_0: bool = False
+    body: bytes = b""
+    """The start of the body, decompressed and in UTF-8, if the monitor checks the body."""
+    arrived: bytes = b""
+    """The raw data after the status line, as far as it had arrived.
+
+    The headers are complete for a redirect to follow and if the monitor checks the body. Otherwise
+    the check does not wait for them, but they nearly always share a packet with the status line.
+    """
+
+    @property
+    def header_lines(self) -> list[tuple[str, str]]:
+        """The headers that have arrived, with lower-case names and decoded as Latin-1."""
+        blank = _blank_line(self.arrived)
+        return _parse_headers(
+            self.arrived[: blank.end() if blank else self.arrived.rfind(b"\n") + 1]
+        )
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers that have arrived, by lower-case name. Repeated ones are joined."""
+        return _join_headers(self.header_lines)
+
+    @property
+    def body_start(self) -> bytes:
+        """`body` if it was read, otherwise the raw data that arrived together with the headers."""
+        blank = _blank_line(self.arrived)
+        return self.body or (self.arrived[blank.end() :] if blank else b"")
+
+    @property
+    def origin_sign(self) -> OriginSign | None:
+        """A hint at what produced the response, such as the application or a cache; None if its
+        headers have not all arrived.
+        """
+        arrived = self.arrived
+        if (blank := _blank_line(arrived)) is None:
+            return None
+        body = self.body or arrived[blank.end() :]
+        lines = b"".join(_ORIGIN_HEADER.findall(b"\n" + arrived[: blank.start()]))
+        page = body if len(body) <= STOCK_PAGE_BYTES_MAX else b""
+        return _origin_sign(self.status, lines[:_ORIGIN_HEADER_BYTES_MAX], page)
+
+
+def _blank_line(data: bytes) -> re.Match[bytes] | None:
+    return _LINE_END.match(data) or _BLANK_LINE.search(data)
+
+
+def _parse_headers(head: bytes) -> list[tuple[str, str]]:
+    found = _ANY_HEADER.findall(head.decode("latin-1"))
+    return [(name.lower(), value.strip(" \t\r")) for name, value in found]
+
+
+def _join_headers(lines: list[tuple[str, str]]) -> dict[str, str]:
+    values: dict[str, list[str]] = {}
+    for name, value in lines:
+        values.setdefault(name, []).append(value)
+    return {name: ", ".join(some) for name, some in values.items()}
+
+
+# Cached, because this runs for every successful check and a server's responses rarely differ in
+# these arguments.
+@lru_cache(4096)
+def _origin_sign(status: int, lines: bytes, page: bytes) -> OriginSign:
+    headers = _join_headers(_parse_headers(lines))
+    return "stale" if is_stale(headers) else origin_of(status, headers, page) or "none"
+
+
+_DEFAULT_OPTIONS = HttpOptions()
+
+
+def _header_lines(options: HttpOptions, keeps: bool, cookies: str = "") -> str:
+    """Return all request header lines except Host."""
+    headers = {
+        "User-Agent": f"dnslb/{__version__}",
+        "Accept": "*/*",
+        "Connection": "keep-alive" if keeps else "close",
+    }
+    if options.method == "POST":
+        headers["Content-Length"] = "0"
+    if options.headers:
+        ours = {name.lower(): name for name in headers}
+        for name, value in options.headers:
+            headers[ours.get(name.lower(), name)] = value.value
+    if cookies:
+        name = next((name for name in headers if name.lower() == "cookie"), "Cookie")
+        headers[name] = f"{headers[name]}; {cookies}" if name in headers else cookies
+    return "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+
+
+_DEFAULT_HEADER_LINES = (
+    _header_lines(_DEFAULT_OPTIONS, False),
+    _header_lines(_DEFAULT_OPTIONS, True),
+)
+
+
+def _request(target: str, authority: str, options: HttpOptions, keeps: bool, cookies: str) -> bytes:
+    if options is _DEFAULT_OPTIONS and not cookies:
+        lines = _DEFAULT_HEADER_LINES[keeps]
+    else:
+        raw = cookies.encode("latin-1").decode(errors="surrogateescape")
+        lines = _header_lines(options, keeps, raw)
+    request = f"{options.method} {target} HTTP/1.1\r\nHost: {authority}\r\n{lines}\r\n"
+    return request.encode(errors="surrogateescape")
+
+
+def _decode_body(body: bytes, headers: dict[bytes, bytes]) -> bytes:
+    encoding = headers.get(b"content-encoding", b"").decode("latin-1")
+    content_type = headers.get(b"content-type", b"").decode("latin-1")
+    return to_utf8(decompress(body, encoding, SEARCHED_BYTES_MAX), content_type)
+
+
+class CheckExchange:
+    """One HTTP request and the incremental parser for its response.
+
+    Send `request`, then feed incoming data to `receive` until it returns the response.
+
+    ``keeps`` requests a keep-alive connection. ``is_open`` means that an https check was redirected
+    to plain http, so the monitor's custom headers, which may be secret, are omitted. ``method``
+    overrides the monitor's method. ``cookies`` is added to the Cookie header.
+    """
+
+    __slots__ = (
+        "_buffer",
+        "_bytes_left",
+        "_closes",
+        "_expect",
+        "_has_body_match",
+        "_has_ended",
+        "_headers",
+        "_is_head",
+        "_is_truncated",
+        "_reading",
+        "request",
+    )
+
+    def __init__(
+        self,
+        target: str,
+        authority: str,
+        monitor: Monitor,
+        keeps: bool,
+        *,
+        is_open: bool = False,
+        method: Method | None = None,
+        cookies: str = "",
+    ) -> None:
+        options = monitor.http or _DEFAULT_OPTIONS
+        if method is not None:
+            options = replace(options, method=method)
+        self._has_body_match = bool(options.body)
+        self._is_head = options.method == "HEAD"
+        if is_open and options.headers:
+            options = replace(options, headers=())
+        self.request = _request(target, authority, options, keeps, cookies)
+        self._expect = monitor.expect
+        self._headers: dict[bytes, bytes] | None = None
+        self._closes: bool | None = None
+        self._buffer = bytearray()
+        self._bytes_left = HEAD_BYTES_MAX
+        self._has_ended = False
+        self._is_truncated = False
+        self._reading = self._read_answer()
+        next(self._reading)
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether any response data has arrived."""
+        return self._bytes_left < HEAD_BYTES_MAX
+
+    def receive(self, data: bytes | bytearray) -> CheckResponse | None:
+        """Feed received data (empty at EOF); return the response, or None if more data is needed.
+
+        Raises `CheckFailed`.
+        """
+        self._bytes_left -= len(data)
+        if self._bytes_left < 0:
+            raise CheckFailed(_HEADERS_TOO_LONG)
+        self._has_ended = not data
+        self._buffer += data
+        try:
+            next(self._reading)
+        except StopIteration as end:
+            answer: CheckResponse = end.value
+            return answer
+        return None
+
+    def server_closes(self, answer: CheckResponse) -> bool:
+        """Return whether the headers received so far say that the server closes the connection."""
+        if self._closes is None:
+            self._closes = self._says_close(answer)
+        return self._closes
+
+    def _says_close(self, answer: CheckResponse) -> bool:
+        named = self._arrived_headers().get(b"connection", b"")
+        options = {option.strip().lower() for option in named.split(b",")}
+        return b"close" in options or (answer.is_http_1_0 and b"keep-alive" not in options)
+
+    def _arrived_headers(self) -> dict[bytes, bytes]:
+        if self._headers is None:
+            self._has_ended, self._headers = True, {}
+            for _ in self._read_headers(self._headers):
+                raise AssertionError("nothing is waited for")
+        return self._headers
+
+    def stays_open(self, answer: CheckResponse) -> bool:
+        """Return whether the connection can be kept open after this response.
+
+        The server must support keep-alive (RFC 9112 9.3), and the body must be delimited (6.3) and
+        not too long. Only the headers that have already arrived are considered. If a later header
+        rules out keep-alive, the server simply closes the connection.
+        """
+        if self.server_closes(answer):
+            return False
+        headers = self._arrived_headers()
+        length = headers.get(b"content-length", b"")
+        return (
+            (self._is_truncated and not length)
+            or b"transfer-encoding" in headers
+            or answer.status in _WITHOUT_BODY
+            or self._is_head
+            or (length.isdigit() and len(length) < 10 and int(length) <= BODY_BYTES_MAX)
+        )
+
+    # The following generators yield whenever they need more data.
+
+    def _read_answer(self) -> Generator[None, None, CheckResponse]:
+        """Parse the final response, which is the first one without an interim (1xx) status.
+
+        Headers are read only to skip an interim response, to find Location, or to reach the body.
+        """
+        while (line := (yield from self._read_line(_PREFIX))) is not None:
+            if (match := _STATUS_LINE.match(line)) is None:
+                raise CheckFailed(NOT_HTTP)
+            status = int(match[1])
+            headers: dict[bytes, bytes] = {}
+            if status >= 200 or status == SWITCHING_PROTOCOLS:
+                is_expected = self._expects(status)
+                if is_expected or status not in _REDIRECTS:
+                    if is_expected and self._has_body_match:
+                        arrived = yield from self._read_headers(headers)
+                        self._headers = headers
+                        body = _decode_body((yield from self._read_body(status, headers)), headers)
+                    else:
+                        arrived, body = bytes(self._buffer), b""
+                    return CheckResponse(
+                        status, is_expected, b"", line[5:8] == b"1.0", body, arrived
+                    )
+                arrived = yield from self._read_headers(headers)
+                return CheckResponse(status, False, headers.get(b"location", b""), arrived=arrived)
+            yield from self._read_headers(headers)
+        raise CheckFailed(HUNG_UP)
+
+    def _expects(self, status: int) -> bool:
+        expect = self._expect
+        return expect[0] <= status <= expect[1] or any(
+            expect[i] <= status <= expect[i + 1] for i in range(2, len(expect), 2)
+        )
+
+    def _read_body(self, status: int, headers: dict[bytes, bytes]) -> Generator[None, None, bytes]:
+        """Read up to `SEARCHED_BYTES_MAX` bytes of the response body (RFC 9112 6.3)."""
+        if status in _WITHOUT_BODY:
+            return b""
+        if b"transfer-encoding" not in headers:
+            length = headers.get(b"content-length", b"")
+            size = int(length) if length.isdigit() and len(length) < 10 else SEARCHED_BYTES_MAX
+            return (yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX)))
+        body = bytearray()
+        while len(body) < SEARCHED_BYTES_MAX and (line := (yield from self._read_line())):
+            digits = line.partition(b";")[0].strip()
+            if not _CHUNK_SIZE.fullmatch(digits) or (size := int(digits, 16)) == 0:
+                break
+            body += yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX - len(body)))
+            yield from self._read_line()  # the CRLF after the chunk
+        return bytes(body)
+
+    def _read_bytes(self, size: int) -> Generator[None, None, bytes]:
+        """Read ``size`` bytes, or fewer if the connection closes first."""
+        while len(self._buffer) < size and not self._has_ended:
+            yield
+        data = bytes(self._buffer[:size])
+        del self._buffer[:size]
+        return data
+
+    def _read_headers(self, headers: dict[bytes, bytes]) -> Generator[None, None, bytes]:
+        """Read the headers that `_HEADER` matches into ``headers``, by lower-case name.
+
+        The first of several with the same name wins. Truncated headers are tolerated. Returns the
+        raw data of all headers.
+        """
+        buffer, searched = self._buffer, 0
+        while (
+            blank := _LINE_END.match(buffer) or _BLANK_LINE.search(buffer, searched)
+        ) is None and not self._has_ended:
+            searched = max(0, len(buffer) - len(b"\n\r"))
+            yield
+        if blank is None:
+            self._is_truncated = True
+        end, after = blank.span() if blank else (buffer.rfind(b"\n") + 1, len(buffer))
+        for name, value in _HEADER.findall(b"\n" + buffer[:end]):
+            if not headers.get(name.lower()):
+                headers[name.lower()] = b" ".join(map(bytes.strip, value.split(b"\n"))).strip()
+        head = bytes(buffer[:after])
+        del buffer[:after]
+        return head
+
+    def _read_line(self, prefix: bytes = b"") -> Generator[None, None, bytes | None]:
+        """Read a line ending in LF or CRLF; return None if the connection closes first.
+
+        Raises `CheckFailed` as soon as an incomplete line is seen not to start with ``prefix``.
+        """
+        buffer, searched = self._buffer, 0
+        while (end := buffer.find(b"\n", searched)) < 0:
+            if buffer[: len(prefix)].upper() != prefix[: len(buffer)]:
+                raise CheckFailed(NOT_HTTP)
+            if self._has_ended:
+                buffer.clear()
+                self._is_truncated = True
+                return None
+            searched = len(buffer)
+            yield
+        line = bytes(buffer[:end]).removesuffix(b"\r")
+        del buffer[: end + 1]
+        return line

@@ -1,0 +1,86 @@
+"""The cookies of one health check's redirects (RFC 6265). No I/O.
+
+Some sites set a cookie and redirect until the client returns it. Cookies never outlive a check, so
+every check starts as a new client.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from dnslb.model.checks.response_origin import parse_http_date
+from dnslb.net.clock import wall_s
+
+COOKIES_MAX = 50
+COOKIE_BYTES_MAX = 4096
+"""The number and size of cookies that RFC 6265 6.1 requires a client to support.
+
+Additional or larger cookies are ignored.
+"""
+
+_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
+_NOT_POSITIVE = re.compile(r"-[0-9]+|0+")
+
+
+class Cookie(NamedTuple):
+    """A stored cookie. Its text is in Latin-1, which preserves the bytes that the server sent."""
+
+    name: str
+    domain: str
+    path: str
+    value: str
+    includes_subdomains: bool
+    is_secure: bool
+
+
+def store_cookies(
+    jar: tuple[Cookie, ...], lines: Iterable[str], host: str, target: str
+) -> tuple[Cookie, ...]:
+    """Return ``jar`` updated with the Set-Cookie values of the response from ``host``."""
+    cookies = {cookie[:3]: cookie for cookie in jar}
+    for line in lines:
+        pair, *rest = line.split(";")
+        name, equals, value = (part.strip(" \t") for part in pair.partition("="))
+        if not name or not equals or len(pair) > COOKIE_BYTES_MAX or _CONTROL.search(pair):
+            continue
+        parts = (one.partition("=") for one in rest)
+        attributes = {key.strip().lower(): text.strip() for key, _, text in parts}
+        domain = attributes.get("domain", "").removeprefix(".").lower()
+        if domain and not _is_within(host, domain):
+            continue
+        path = attributes.get("path", "")
+        if not path.startswith("/"):
+            path = target.partition("?")[0].rpartition("/")[0] or "/"
+        cookie = Cookie(name, domain or host, path, value, bool(domain), "secure" in attributes)
+        if _has_expired(attributes):
+            cookies.pop(cookie[:3], None)
+        elif cookie[:3] in cookies or len(cookies) < COOKIES_MAX:
+            cookies[cookie[:3]] = cookie
+    return tuple(cookies.values())
+
+
+def cookie_header(jar: Iterable[Cookie], host: str, target: str, *, secure: bool) -> str:
+    """Return the Cookie header value for a request; "" if no cookie applies."""
+    path = target.partition("?")[0]
+    return "; ".join(
+        f"{cookie.name}={cookie.value}"
+        for cookie in sorted(jar, key=lambda cookie: -len(cookie.path))
+        if (
+            _is_within(host, cookie.domain) if cookie.includes_subdomains else host == cookie.domain
+        )
+        and (path == cookie.path or path.startswith(cookie.path.removesuffix("/") + "/"))
+        and (secure or not cookie.is_secure)
+    )
+
+
+def _is_within(host: str, domain: str) -> bool:
+    return host == domain or host.endswith(f".{domain}")
+
+
+def _has_expired(attributes: dict[str, str]) -> bool:
+    if "max-age" in attributes:
+        return _NOT_POSITIVE.fullmatch(attributes["max-age"]) is not None
+    expires = parse_http_date(attributes.get("expires", ""))
+    return expires is not None and expires <= wall_s()

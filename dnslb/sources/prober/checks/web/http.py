@@ -1,0 +1,780 @@
+"""The ``http`` and ``https`` checks, which send each request over a new connection.
+
+The result depends on the status code and, if configured, the body. Every connection goes to the
+monitor's own address, even after a redirect, so a check never queries DNS. With TLS, the
+certificate must match the requested host: the monitor's address, its Host header, or the redirect
+target.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import re
+import secrets
+import socket
+import ssl
+from collections.abc import Collection, Container, Iterable, Mapping
+from functools import cache, partial
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol
+from urllib.parse import SplitResult, quote, urljoin, urlsplit
+from weakref import WeakKeyDictionary
+
+import trio
+
+from dnslb.errors import ConfigError, InvalidValue
+from dnslb.model.balancers.auto_checks import HAS_SITE, NO_SITE
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.http_options import AGENT_CERTIFICATE, ClientCertificate, Method
+from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
+from dnslb.model.checks.response_origin import OriginSign
+from dnslb.model.names import to_name
+from dnslb.model.sanitize_text import bounded_message
+from dnslb.net.clock import OLDEST_WALL, wall_s
+from dnslb.net.http.cache_busting import has_unique_query
+from dnslb.net.tls import (
+    ReloadingContext,
+    TlsFiles,
+    client_context,
+    describe_handshake_error,
+    describe_verify_error,
+    is_certificate_rejection,
+    is_hang_up,
+    trusts_any_ca,
+)
+from dnslb.sources.prober.checks import proxy_header
+from dnslb.sources.prober.checks.web.client_identity import ClientIdentity, FailedBeforeCertificate
+from dnslb.sources.prober.checks.web.codec import (
+    HUNG_UP,
+    NOT_HTTP,
+    SWITCHING_PROTOCOLS,
+    CheckExchange,
+    CheckResponse,
+)
+from dnslb.sources.prober.checks.web.cookies import Cookie, cookie_header, store_cookies
+from dnslb.sources.prober.result import (
+    SUCCESS,
+    CheckFailed,
+    CheckResult,
+    failed,
+    failed_later,
+    not_checked,
+)
+
+_DEFAULT_PORTS = {"http": 80, "https": 443}
+_HAS_SITE = re.compile(HAS_SITE)
+_SHOWN_MAX = 100
+# The characters allowed in a request target besides letters and digits (RFC 3986 2.2), plus "%" so
+# that existing escapes are preserved.
+_TARGET_SAFE = "!$%&'()*+,/:;=?@[]~"
+
+
+class RedirectRefused(Exception):
+    """A redirect cannot be followed. The caller adds the status code to ``reason``."""
+
+    def __init__(self, reason: Reason) -> None:
+        super().__init__(reason)
+        self.reason = reason
+
+
+class RequestTarget(NamedTuple):
+    """The destination of one HTTP request: the monitor's own URL or a redirect target."""
+
+    secure: bool
+    host: str
+    """The host name that the certificate must match."""
+    port: int
+    """The port to connect to, always on the monitor's own address."""
+    authority: str
+    """The value of the Host header."""
+    target: str
+    redirected: bool = False
+    method: Method | None = None
+    """The request method; None uses the monitor's."""
+    cookies: tuple[Cookie, ...] = ()
+    """All cookies that the check's earlier responses have set."""
+
+    def __str__(self) -> str:
+        """Return the URL for display, without the query, which may differ on each request."""
+        url = f"{_scheme(self.secure)}://{self.authority}{re.split('[?;]', self.target)[0]}"
+        return url if len(url) <= _SHOWN_MAX else url[: _SHOWN_MAX - 1] + "…"
+
+
+def request_target(path: str) -> str:
+    """Return the target of one request for ``path``, with a random value for ``dnslb-unique``."""
+    return f"{path}={secrets.token_hex(8)}" if has_unique_query(path) else path
+
+
+def first_target(monitor: Monitor) -> RequestTarget:
+    """Return the target of a check's first request, as configured in the monitor."""
+    secure, target = monitor.protocol == "https", request_target(monitor.path or DEFAULT_PATH)
+    authority = monitor.host_header or _authority(monitor.protocol, monitor.host, monitor.port)
+    return RequestTarget(secure, server_name(monitor), monitor.port, authority, target)
+
+
+def server_name(monitor: Monitor) -> str:
+    """Return the TLS server name for a monitor, without a trailing dot (RFC 6066, 3).
+
+    The certificate must match it. Python also sends it as SNI, unless it is an IP address.
+    """
+    if monitor.http is not None and monitor.http.server_name is not None:
+        return monitor.http.server_name.removesuffix(".")
+    if monitor.host_header is None:
+        return monitor.host
+    return _split(monitor.host_header)[0].removesuffix(".")
+
+
+def redirect_target(
+    monitor: Monitor, place: RequestTarget, location: bytes, names: Collection[str]
+) -> RequestTarget:
+    """Resolve the Location header of the response to ``place`` into the next request target.
+
+    Only redirects to the endpoint itself are followed: to its address, its Host header, or a name
+    or address under which it is published. Raises `RedirectRefused` for any other.
+    """
+    text = location.decode("utf-8", "surrogateescape")
+    try:
+        parts = urlsplit(text)
+        if not parts.scheme and not parts.netloc:
+            return place._replace(target=_target(urljoin(place.target, text)), redirected=True)
+        scheme = parts.scheme or _scheme(place.secure)
+        host, port = _host(parts), parts.port
+    except ValueError as error:
+        raise RedirectRefused(Reason("status", ": invalid Location header")) from error
+    port = port or _DEFAULT_PORTS.get(scheme, 0)
+    authority = _authority(scheme, host, port)
+    if scheme not in _DEFAULT_PORTS or not _is_own(host, monitor, names):
+        advice = (
+            ", which is not this endpoint; to accept redirects as healthy, set expect = [200, 399]"
+        )
+        leads_to = bounded_message(f"{scheme}://{authority}")
+        raise RedirectRefused(Reason("external-redirect", advice, leads_to=leads_to))
+    if (scheme, host, port) == _origin(monitor):
+        port = monitor.port
+    target = _target(f"{parts.path}?{parts.query}" if parts.query else parts.path)
+    return RequestTarget(scheme == "https", host, port, authority, target, redirected=True)
+
+
+def _authority(scheme: str, host: str, port: int) -> str:
+    """Return ``host[:port]``, omitting the scheme's default port as browsers and curl do.
+
+    This matters because servers copy the value into their redirects to https.
+    """
+    host = f"[{host}]" if ":" in host else host
+    return host if port == _DEFAULT_PORTS.get(scheme, 0) else f"{host}:{port}"
+
+
+def _scheme(secure: bool) -> str:
+    return "https" if secure else "http"
+
+
+def _origin(monitor: Monitor) -> tuple[str, str, int]:
+    """Return the scheme, host and port of the request as the server sees them.
+
+    If the monitor sets a Host header, the port in that header may differ from the port that the
+    check connects to. A redirect to this origin must still be sent to the monitor's own port.
+    """
+    if monitor.host_header is None:
+        return monitor.protocol, monitor.host, monitor.port
+    host, port = _split(monitor.host_header)
+    return monitor.protocol, _canonical(host), port or _DEFAULT_PORTS[monitor.protocol]
+
+
+def _split(authority: str) -> tuple[str, int | None]:
+    """Split a Host header into the host and the port, if any."""
+    if authority.startswith("["):
+        host, _, rest = authority[1:].partition("]")
+        port = rest.removeprefix(":")
+    else:
+        host, _, port = authority.rpartition(":")
+        if not host or ":" in host or not port.isdecimal():
+            return authority, None
+    return host, int(port) if port.isdecimal() else None
+
+
+def _host(parts: SplitResult) -> str:
+    """Return the canonical host of a URL; raise ValueError if it has none."""
+    if not parts.hostname:
+        raise ValueError("a URL without a host")
+    return _canonical(parts.hostname)
+
+
+def _canonical(host: str) -> str:
+    try:
+        return to_address(host)
+    except InvalidValue:
+        pass
+    try:
+        return to_name(host)
+    except InvalidValue:
+        return host.lower()
+
+
+def _is_own(host: str, monitor: Monitor, names: Iterable[str]) -> bool:
+    if host in (monitor.host, _canonical(server_name(monitor))):
+        return True
+    # A wildcard name matches all of its subdomains.
+    return any(host == name or (name[:2] == "*." and host.endswith(name[1:])) for name in names)
+
+
+def _target(text: str) -> str:
+    """Return ``text`` as a request target: an absolute, percent-encoded path without a fragment."""
+    target = text.partition("#")[0]
+    target = target if target.startswith("/") else f"/{target}"
+    return quote(target, safe=_TARGET_SAFE, errors="surrogateescape")
+
+
+DAY_S = 86_400.0
+SOON_S = 14 * DAY_S
+SOON_SHARE = 1 / 6
+"""A certificate counts as expiring soon only within this final fraction of its lifetime, so that
+short-lived certificates do not always count as expiring.
+"""
+
+
+def _expires_soon(begins_wall: float, ends_wall: float) -> bool:
+    return ends_wall - wall_s() < min(SOON_S, SOON_SHARE * (ends_wall - begins_wall))
+
+
+def _ca_of(monitor: Monitor) -> str | None:
+    return None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
+
+
+class TrustStore:
+    """The TLS contexts of https checks: a default one, and one per CA configured in a monitor.
+
+    If the machine has no CA certificates, https checks are inconclusive rather than failed.
+
+    ``files`` optionally replaces the system CAs and supplies a client certificate for all checks.
+    ``agent_certificate`` is presented by the checks that ask for `AGENT_CERTIFICATE`. ``expiring``
+    maps monitors to the Unix time at which their server's certificate expires, if that is soon.
+    ``expiring_clients`` has the client certificates that expire soon or have expired.
+    """
+
+    def __init__(
+        self, files: TlsFiles | None = None, agent_certificate: ClientCertificate | None = None
+    ) -> None:
+        self._agent_certificate = agent_certificate
+        self._mtls_contexts: dict[tuple[str | None, ClientCertificate], ReloadingContext] = {}
+        self._files = files or TlsFiles()
+        self._context: ssl.SSLContext | CheckResult | None = None
+        self._contexts_by_ca: dict[str, ssl.SSLContext | CheckResult] = {}
+        self.expiring: dict[Monitor, float] = {}
+        self.expiring_clients: dict[Monitor, ClientIdentity] = {}
+        self._identities = WeakKeyDictionary[ssl.SSLContext, ClientIdentity]()
+
+    async def prepare(self) -> None:
+        """Load or reload the CA certificates, in a thread because it takes about 20 ms."""
+        self._contexts_by_ca.clear()
+        self._mtls_contexts.clear()
+        self._context = await trio.to_thread.run_sync(self._build)
+
+    def context(self, ca_pem: str | None = None) -> ssl.SSLContext:
+        """Return the default TLS context, or the one that trusts ``ca_pem``.
+
+        Raises `CheckFailed` if the context could not be built.
+        """
+        if ca_pem is not None:
+            context = self._contexts_by_ca.get(ca_pem)
+            if context is None:
+                context = self._contexts_by_ca[ca_pem] = self._build(ca_pem)
+        elif (context := self._context) is None:
+            context = self._context = self._build()
+        if isinstance(context, CheckResult):
+            raise CheckFailed(context)
+        return context
+
+    def context_for(self, monitor: Monitor) -> ssl.SSLContext:
+        """Return the TLS context with a monitor's CA and client certificate.
+
+        A renewed client certificate is used as soon as its files change. Raises `CheckFailed`.
+        """
+        ca = _ca_of(monitor)
+        context = self.context(ca)
+        if (certificate := monitor.client_certificate) is None:
+            return context
+        if certificate == AGENT_CERTIFICATE and (certificate := self._agent_certificate) is None:
+            raise CheckFailed(_NO_AGENT_CERTIFICATE)
+        if (mutual := self._mtls_contexts.get((ca, certificate))) is None:
+            files = TlsFiles(self._files.ca, *map(Path, certificate))
+            try:
+                mutual = ReloadingContext(files, partial(self._build_mutual, ca))
+            except ConfigError as error:
+                raise CheckFailed(not_checked(str(error))) from error
+            self._mtls_contexts[ca, certificate] = mutual
+        identity = self._identities[context := mutual.context()]
+        if _expires_soon(identity.begins_wall, identity.ends_wall):
+            self.expiring_clients[monitor] = identity
+        else:
+            self.expiring_clients.pop(monitor, None)
+        return context
+
+    def identity_of(self, context: ssl.SSLContext) -> ClientIdentity | None:
+        """Return the client certificate of a context from `context_for`, if it has one."""
+        return self._identities.get(context)
+
+    async def http2_context(self, monitor: Monitor) -> ssl.SSLContext:
+        """Return a context with a monitor's CA that offers only HTTP/2. Raises `CheckFailed`."""
+        context = await trio.to_thread.run_sync(self._build, _ca_of(monitor))
+        if isinstance(context, CheckResult):
+            raise CheckFailed(context)
+        context.set_alpn_protocols(["h2"])
+        return context
+
+    def retain(self, monitors: Container[Monitor]) -> None:
+        """Forget the certificate expiry times of all monitors except the given ones."""
+        self.expiring = {one: ends for one, ends in self.expiring.items() if one in monitors}
+        self.expiring_clients = {
+            m: one for m, one in self.expiring_clients.items() if m in monitors
+        }
+
+    def note_certificate(self, monitor: Monitor, certificate: Mapping[str, Any]) -> None:
+        """Record whether a verified certificate, as returned by ``getpeercert()``, expires soon."""
+        begins, ends = (
+            ssl.cert_time_to_seconds(certificate[key]) for key in ("notBefore", "notAfter")
+        )
+        if _expires_soon(begins, ends):
+            self.expiring[monitor] = ends
+        else:
+            self.expiring.pop(monitor, None)
+
+    def _build_mutual(self, ca_pem: str | None, files: TlsFiles) -> ssl.SSLContext:
+        assert files.cert is not None
+        context = client_context(files, ca_pem)
+        self._identities[context] = ClientIdentity.read(files.cert)
+        return context
+
+    def _build(self, ca_pem: str | None = None) -> ssl.SSLContext | CheckResult:
+        try:
+            context = client_context(self._files, ca_pem)
+        except ConfigError as error:
+            return not_checked(str(error))
+        if ca_pem is None and self._files.ca is None and not trusts_any_ca(context):
+            return not_checked("this machine has no CA certificates")
+        return context
+
+
+REQUESTS_MAX = 10
+"""The maximum number of requests per check, as in Go's net/http (defaultCheckRedirect)."""
+CHUNK = 4096
+_HUNG_UP_CODES = frozenset({errno.ECONNRESET, errno.EPIPE})
+TOO_MANY_REDIRECTS = failed(f"stopped after {REQUESTS_MAX} redirects")
+_BAD_REQUEST = 400
+_NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
+"""The text in nginx's error page for a missing client certificate. nginx completes the TLS
+handshake without one, so only this page shows the cause.
+"""
+_WANTS_CERTIFICATE = CheckResult(False, Reason("other", cause="client-certificate"))
+_NGINX_REJECTS_CERTIFICATE = b"The SSL certificate error"
+# A rejected client certificate makes the check inconclusive, because it says nothing about the
+# server's health.
+_CERTIFICATE_REJECTED = not_checked(
+    "the server rejects the check's client certificate; renew or replace client-crt"
+)
+_HANDSHAKE_REFUSED = failed("the peer accepted none of our TLS settings")
+HANG_UPS = (HUNG_UP, _HANDSHAKE_REFUSED)
+"""The failures by which a server may reject a client certificate without saying so."""
+_ALERT_RESULTS: Mapping[str | None, CheckResult] = {
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _WANTS_CERTIFICATE,
+    "SSLV3_ALERT_HANDSHAKE_FAILURE": _HANDSHAKE_REFUSED,
+}
+_REJECTION_STATUSES = (400, 401, 403, 495, 496)
+"""The status codes with which web servers reject a client certificate after the handshake."""
+_NO_AGENT_CERTIFICATE = not_checked(
+    "the check needs a client certificate; start this agent with --client-crt and --client-key"
+)
+_NO_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-certificate"))
+# OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY, from
+# x509_vfy.h.
+_NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20
+SELF_SIGNED = Reason("certificate", "it is self-signed and not trusted")
+WRONG_ADDRESS = Reason("certificate", "it is not valid for the server's IP address")
+_CERTIFICATE_REASONS = {
+    10: Reason("certificate-expired"),
+    18: SELF_SIGNED,
+    62: Reason("certificate-name"),
+    64: WRONG_ADDRESS,
+}
+"""Failure reasons by OpenSSL's X509_V_ERR_* code."""
+
+_Stream = trio.abc.Stream
+
+
+class CheckServices(Protocol):
+    """The services that the prober offers to an HTTP check.
+
+    It takes over connections, paces requests, limits TLS handshakes and runs regular expressions.
+    """
+
+    async def pace(self) -> None:
+        """Wait until the server may get another request; see `RequestPacer`."""
+
+    def begin(self, port: int) -> bool:
+        """Tell the prober that a request to ``port`` is starting; return whether to ask for a
+        keep-alive connection.
+        """
+
+    def connected(self) -> None:
+        """Report that the endpoint has accepted the current request's connection."""
+
+    def keep(self, sock: socket.socket) -> None:
+        """Take over the last request's socket, to keep it open as an idle connection."""
+
+    def dismiss(self, sock: socket.socket) -> None:
+        """Take over a socket, to close it once the rest of the response has arrived."""
+
+    async def wait_for_server(self, port: int) -> None:
+        """Wait until the concurrency limit allows another TLS handshake."""
+
+    async def wait_turn(self) -> None:
+        """Wait for a turn to do CPU-intensive work, such as verifying a certificate."""
+
+    async def search(self, expression: str, body: bytes) -> bool | None:
+        """Return whether ``expression`` matches in ``body``; None if the search times out."""
+
+
+async def check(
+    monitor: Monitor,
+    trust: TrustStore | None = None,
+    names: Collection[str] = (),
+    keeper: CheckServices | None = None,
+    *,
+    redirected_to: RequestTarget | None = None,
+) -> CheckResult:
+    """Run an HTTP check, following redirects. The caller enforces the timeout.
+
+    ``names`` are the endpoint's published names and addresses, to which redirects may lead.
+    ``redirected_to`` continues a check whose first request was made elsewhere and got a redirect.
+    """
+    trust = trust or TrustStore()
+    place = redirected_to or first_target(monitor)
+    try:
+        for _ in range(0 if redirected_to is None else 1, REQUESTS_MAX):
+            answer = await send_request(monitor, place, trust, keeper)
+            result = evaluate_response(monitor, place, answer, names)
+            if not isinstance(result, CheckResult):
+                place = result
+            elif result.healthy and (expression := expression_of(monitor)) is not None:
+                # This built-in expression is known to be fast, so it needs no worker process.
+                if expression == HAS_SITE:
+                    has_site = _HAS_SITE.search(answer.body.decode(errors="replace"))
+                    return (
+                        result if has_site else _with_redirect(place, CheckResult(False, NO_SITE))
+                    )
+                assert keeper is not None, "a regular expression needs a process"
+                return _regex_search_result(result, await keeper.search(expression, answer.body))
+            else:
+                return result
+        return TOO_MANY_REDIRECTS
+    except CheckFailed as failure:
+        return _with_redirect(place, failure.result)
+
+
+class HttpSuccess(CheckResult):
+    """A successful `CheckResult` that also carries the HTTP response and its status code."""
+
+    status: int
+    response: CheckResponse
+
+    @property
+    def origin_sign(self) -> OriginSign | None:
+        return self.response.origin_sign
+
+
+def _good(response: CheckResponse) -> HttpSuccess:
+    # Create the tuple directly, because calling the `HttpSuccess` constructor takes twice as long.
+    success = tuple.__new__(HttpSuccess, SUCCESS)
+    success.status, success.response = response.status, response
+    return success
+
+
+@cache
+def _bad(status: int) -> CheckResult:
+    return CheckResult(False, Reason("status", status=status))
+
+
+def evaluate_response(
+    monitor: Monitor, place: RequestTarget, answer: CheckResponse, names: Collection[str]
+) -> CheckResult | RequestTarget:
+    """Evaluate a response, and return the check's result or the redirect target.
+
+    A regular expression for the body is left for the caller to apply.
+    """
+    if answer.is_expected:
+        text = "" if monitor.http is None else monitor.http.text
+        if text.encode() in answer.body:
+            return _good(answer)
+        return _with_redirect(place, _lacks(text))
+    if answer.status == SWITCHING_PROTOCOLS:
+        # Checks never request a protocol upgrade, so status 101 is not a valid response.
+        return NOT_HTTP
+    if answer.status == _BAD_REQUEST and _NGINX_WANTS_CERTIFICATE in answer.body_start:
+        reason = Reason("status", status=answer.status, cause="client-certificate")
+        return _with_redirect(place, CheckResult(False, reason))
+    if answer.status == _BAD_REQUEST and _NGINX_REJECTS_CERTIFICATE in answer.body_start:
+        return _CERTIFICATE_REJECTED if monitor.client_certificate else _bad(answer.status)
+    if not answer.location:
+        return _with_redirect(place, _bad(answer.status))
+    try:
+        target = redirect_target(monitor, place, answer.location, names)
+        lines = (value for name, value in answer.header_lines if name == "set-cookie")
+        return target._replace(
+            method=_method_after(monitor, place, answer.status),
+            cookies=store_cookies(place.cookies, lines, _cookie_host(place), place.target),
+        )
+    except RedirectRefused as elsewhere:
+        return _with_redirect(
+            place, CheckResult(False, elsewhere.reason._replace(status=answer.status))
+        )
+
+
+def _lacks(text: str) -> CheckResult:
+    return failed(f"the response body does not contain {text!r}")
+
+
+def is_body_mismatch(monitor: Monitor, why: Reason) -> bool:
+    """Return whether a check failed because the response does not match its ``body``."""
+    lacks_text = _lacks("" if monitor.http is None else monitor.http.text).reason
+    return why.kind == "no-match" or why._replace(redirected_to="") == lacks_text
+
+
+def _cookie_host(place: RequestTarget) -> str:
+    return _canonical(_split(place.authority)[0])
+
+
+def _cookies_for(place: RequestTarget) -> str:
+    if not place.cookies:
+        return ""
+    return cookie_header(place.cookies, _cookie_host(place), place.target, secure=place.secure)
+
+
+def _method_after(monitor: Monitor, place: RequestTarget, status: int) -> Method | None:
+    """Return the method for the request that follows a redirect (RFC 9110, 15.4).
+
+    As in browsers, 303 turns every method but HEAD into GET, and 301 and 302 turn POST into GET.
+    """
+    method = place.method or ("GET" if monitor.http is None else monitor.http.method)
+    becomes_get = method == "POST" if status in (301, 302) else status == 303 and method != "HEAD"
+    return "GET" if becomes_get else place.method
+
+
+def expression_of(monitor: Monitor) -> str | None:
+    """Return the regular expression that the response body must match, if any."""
+    return None if monitor.http is None else monitor.http.expression
+
+
+def _regex_search_result(success: CheckResult, found: bool | None) -> CheckResult:
+    if found is None:
+        return not_checked("the regular expression takes too long to evaluate; simplify it")
+    return success if found else CheckResult(False, Reason("no-match"))
+
+
+def _with_redirect(place: RequestTarget, result: CheckResult) -> CheckResult:
+    """Add the redirect target to the result's reason, if the request followed a redirect."""
+    if result.healthy is None or not place.redirected:
+        return result
+    return result._replace(reason=result.reason._replace(redirected_to=str(place)))
+
+
+async def send_request(
+    monitor: Monitor, place: RequestTarget, trust: TrustStore, keeper: CheckServices | None
+) -> CheckResponse:
+    """Send one HTTP request and return its response. Raises `CheckFailed`."""
+    # Get the TLS context first: without CA certificates the check is inconclusive anyway.
+    context = trust.context_for(monitor) if place.secure else None
+    if keeper is not None:
+        await keeper.pace()
+    if context is None or (identity := trust.identity_of(context)) is None:
+        return await _send_request(monitor, place, trust, keeper, context)
+    try:
+        answer = await _send_request(monitor, place, trust, keeper, context)
+    except CheckFailed as failure:
+        if failure.result not in HANG_UPS or isinstance(failure, FailedBeforeCertificate):
+            raise
+        raise CheckFailed(identity.judge_hang_up(failure.result)) from failure
+    if answer.is_expected or answer.status not in _REJECTION_STATUSES:
+        identity.is_accepted = True
+    elif (fault := identity.fault) is not None:
+        raise CheckFailed(fault)
+    return answer
+
+
+async def _send_request(
+    monitor: Monitor,
+    place: RequestTarget,
+    trust: TrustStore,
+    keeper: CheckServices | None,
+    context: ssl.SSLContext | None,
+) -> CheckResponse:
+    is_wanted = keeper is not None and keeper.begin(place.port)
+    sock = await proxy_header.connect(monitor, place.port)
+    if keeper is not None:
+        keeper.connected()
+    is_taken = False
+    try:
+        plain = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
+        stream: _Stream = plain
+        if context is not None:
+            encrypted = stream = await handshake(place, plain, context, keeper, monitor)
+            trust.note_certificate(monitor, encrypted.getpeercert())
+        exchange = CheckExchange(
+            place.target,
+            place.authority,
+            monitor,
+            is_wanted,
+            is_open=monitor.protocol == "https" and not place.secure,
+            method=place.method,
+            cookies=_cookies_for(place),
+        )
+        await stream.send_all(exchange.request)
+        while (answer := exchange.receive(await _receive(stream, exchange))) is None:
+            pass
+        if keeper and is_wanted and answer.is_expected and exchange.stays_open(answer):
+            # The TLS state can be discarded, because an idle connection sends nothing and ignores
+            # what it receives.
+            keeper.keep(sock)
+            is_taken = True
+        elif keeper and (not is_wanted or exchange.server_closes(answer)):
+            keeper.dismiss(sock)
+            is_taken = True
+        return answer
+    except OSError as error:
+        raise CheckFailed(result_of_connection_error(error)) from error
+    except trio.BrokenResourceError as error:
+        raise CheckFailed(result_of_broken_stream(error, monitor)) from error
+    finally:
+        if not is_taken:
+            sock.close()
+
+
+async def _receive(stream: _Stream, exchange: CheckExchange) -> bytes | bytearray:
+    try:
+        return await stream.receive_some(CHUNK)
+    except trio.BrokenResourceError:
+        if not exchange.has_begun:
+            raise
+        # Treat a reset as EOF: a server sends one if it closes without reading the whole request.
+        return b""
+
+
+# ------------------------------------------------------------------------------------- the stream
+
+
+class _TlsTransport(trio.abc.HalfCloseableStream):
+    """The stream below TLS, which lets only one check at a time process handshake data.
+
+    Verifying a certificate takes milliseconds of CPU. Hundreds of handshakes in one event loop
+    iteration would block everything else until all checks had timed out.
+    """
+
+    def __init__(self, plain: trio.SocketStream, keeper: CheckServices | None) -> None:
+        self._plain = plain
+        self._services = keeper
+
+    def stop_throttling(self) -> None:
+        """Stop throttling reads, because the handshake is complete."""
+        self._services = None
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes | bytearray:
+        data = await self._plain.receive_some(max_bytes)
+        if self._services is not None:
+            await self._services.wait_turn()
+        return data
+
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
+        # The server may have sent an alert before it reset the connection. The next read returns
+        # that alert, or reports the close.
+        with contextlib.suppress(trio.BrokenResourceError):
+            await self._plain.send_all(data)
+
+    async def wait_send_all_might_not_block(self) -> None:
+        await self._plain.wait_send_all_might_not_block()
+
+    async def send_eof(self) -> None:
+        await self._plain.send_eof()
+
+    async def aclose(self) -> None:
+        await self._plain.aclose()
+
+
+async def handshake(
+    place: RequestTarget,
+    plain: trio.SocketStream,
+    context: ssl.SSLContext,
+    keeper: CheckServices | None,
+    monitor: Monitor,
+) -> trio.SSLStream[Any]:
+    if keeper is not None:
+        await keeper.wait_for_server(place.port)
+    stream = _TlsTransport(plain, keeper)
+    try:
+        encrypted = trio.SSLStream(
+            stream, context, server_hostname=place.host, https_compatible=True
+        )
+    except (ValueError, UnicodeError) as error:
+        text = f"{place.host!r} is not a valid TLS server name"
+        raise CheckFailed(not_checked(text)) from error
+    try:
+        await encrypted.do_handshake()
+    except trio.BrokenResourceError as error:
+        has_no_issuer = getattr(error.__cause__, "verify_code", None) == _NO_LOCAL_ISSUER
+        has_ca = monitor.http is not None and monitor.http.ca is not None
+        chain = _unverified_chain(encrypted)
+        if has_no_issuer and _lacks_intermediate(chain, has_ca=has_ca):
+            raise CheckFailed(_NO_INTERMEDIATE) from error
+        if not chain:  # A server sends its own certificate before it asks for the client's.
+            raise FailedBeforeCertificate(result_of_broken_stream(error, monitor)) from error
+        raise
+    stream.stop_throttling()
+    return encrypted
+
+
+def _unverified_chain(stream: trio.SSLStream[Any]) -> list[Any]:
+    try:
+        # Neither trio nor Python before 3.13 has a public way to get a rejected chain.
+        private: Any = stream
+        return private._ssl_object._sslobj.get_unverified_chain() or []
+    except AttributeError:
+        return []
+
+
+def _lacks_intermediate(chain: list[Any], *, has_ca: bool) -> bool:
+    """Return whether a certificate was probably rejected because the server omits an intermediate
+    certificate.
+
+    That is likely if the server sent only its own certificate, and either the check has a
+    configured CA or the certificate has a URL for its issuer, as those of public CAs do. Browsers
+    download the issuer from that URL, so they do not show the error.
+    """
+    return len(chain) == 1 and (has_ca or "caIssuers" in chain[0].get_info())
+
+
+def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -> CheckResult:
+    """Return the check result for a broken stream, derived from the underlying exception."""
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, ssl.SSLError) and is_hang_up(cause):
+            return HUNG_UP
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            if cause.verify_code == _NOT_YET_VALID and wall_s() < OLDEST_WALL:
+                return not_checked(
+                    "this machine's clock is years behind, so certificates cannot be verified"
+                )
+            known = _CERTIFICATE_REASONS.get(cause.verify_code)
+            return CheckResult(False, known or Reason("certificate", describe_verify_error(cause)))
+        if isinstance(cause, ssl.SSLError):
+            if monitor.client_certificate is not None and is_certificate_rejection(cause):
+                return _CERTIFICATE_REJECTED
+            alert = _ALERT_RESULTS.get(getattr(cause, "reason", None))
+            return alert or failed(describe_handshake_error(cause))
+        if isinstance(cause, OSError):
+            return result_of_connection_error(cause)
+        cause = cause.__cause__ or cause.__context__
+    return HUNG_UP
+
+
+def result_of_connection_error(error: OSError) -> CheckResult:
+    """Return the check result for an error on an established connection."""
+    # Treat a reset like EOF: which one we get depends only on whether the server had unread data.
+    return HUNG_UP if error.errno in _HUNG_UP_CODES else failed_later(error.errno or 0)

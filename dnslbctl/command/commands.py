@@ -1,0 +1,297 @@
+"""The handler of each dnslbctl command: it calls the daemon, prints, and returns an exit code.
+
+Only the result goes to standard output. Failures raise `Failed`, which is printed to standard
+error.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Mapping
+
+from dnslbctl import cli
+from dnslbctl.client import (
+    Failed,
+    Refused,
+    Reply,
+)
+from dnslbctl.command import prompt, read_commands
+from dnslbctl.command.command_request import send_command, show_reply
+from dnslbctl.command.override_commands import run_override
+from dnslbctl.connection.session import COMMAND_TIMEOUT_S, CommandSession
+from dnslbctl.text import output, streams
+
+COMPLETION_TIMEOUT = "2"
+NO_TERMINAL = (
+    "the interactive console requires a terminal; use dnslbctl status for a summary, or "
+    "dnslbctl --help for the list of commands"
+)
+
+
+def console(session: CommandSession) -> int:
+    """Start the interactive console, which requires a terminal. This is the default command."""
+    dumb = os.environ.get("TERM", "dumb") in ("", "dumb")
+    if dumb or not (sys.stdin.isatty() and sys.stdout.isatty()):
+        raise Failed(NO_TERMINAL)
+    watched = session.console_clients()
+    from dnslbctl.splash import SplashScreen  # noqa: PLC0415 - only for the console
+
+    opening = SplashScreen(watched[0], session.terminal)
+    try:
+        from dnslbctl.console.launch import run  # noqa: PLC0415 - no verb may load Textual
+    except BaseException:  # Restore the terminal after any failure of the import, including Ctrl-C.
+        opening.restore_terminal()
+        raise
+    opening.end()
+    return run(watched, session.terminal, read_only=session.call.has("--read-only"))
+
+
+# ------------------------------------------------------------------------------------- queries
+
+
+def run_read_command(session: CommandSession) -> int:
+    """Run a read-only command and print its result, repeatedly with --watch."""
+    take = read_commands.VIEWS[session.call.verb]
+    if session.call.has("--watch"):
+        from dnslbctl.command.watch_mode import watch  # noqa: PLC0415 - ten times what one look needs
+
+        return watch(session, take)
+    view = take(session)
+    try:
+        session.show(view.value, view.page)
+    except OSError:
+        if view.exit_code is None:
+            raise
+        # Ignore the failed write to standard output, because this command reports its result
+        # through its exit code.
+        streams.discard_output()
+    return view.exit_code or 0
+
+
+def events(session: CommandSession) -> int:
+    from dnslbctl.command import events_command  # noqa: PLC0415 - only this verb needs it
+
+    return events_command.events(session)
+
+
+def availability(session: CommandSession) -> int:
+    if not session.call.has("--csv"):
+        return run_read_command(session)
+    from dnslbctl.pages.availability import to_csv  # noqa: PLC0415 - only here
+
+    streams.write_bytes(to_csv(read_commands.availability(session).value).encode())
+    return 0
+
+
+# ------------------------------------------------------------------------------------- changes
+
+
+def perform(
+    session: CommandSession, kind: str, subjects: list[str], *, delete: bool | None = None
+) -> int:
+    """Send one command to the daemon and print the outcome."""
+    fields = {} if delete is None else {"delete": delete}
+    show_reply(session, send_command(session, kind, subjects, wait=False, issued=None, **fields))
+    return 0
+
+
+def forward_command(session: CommandSession) -> int:
+    """Run a command whose arguments go to the daemon unchanged, such as `pause` or `approve`."""
+    return perform(session, session.call.verb, session.call.arguments)
+
+
+def sync(session: CommandSession) -> int:
+    """Run `sync`. With --check, fail unless the daemon confirms that nothing is wrong."""
+    reply = send_command(session, "sync", session.call.arguments)
+    show_reply(session, reply)
+    if not session.call.has("--check") or reply.get("clean"):
+        return 0
+    if "clean" not in reply:
+        raise Failed("the sync was run, but --check needs a daemon and leader of 0.4.0 or later")
+    raise Failed("--check failed: the sync is incomplete, or a critical problem remains")
+
+
+def release(session: CommandSession) -> int:
+    delete = session.call.has("--delete")
+    return perform(session, "release", session.call.arguments, delete=delete)
+
+
+def raft(session: CommandSession) -> int:
+    """Run a `dnslbctl raft` subcommand, prompting first if it is destructive."""
+    from dnslbctl.usage import raft_usage  # noqa: PLC0415 - rare
+
+    words, is_sure = session.call.arguments, session.call.has("--yes")
+    words = [*map(raft_usage.canonical_name, words[:1]), *words[1:]]
+    # A trailing --yes is an option, except after apply_log, where it could be the log data.
+    if words[-1:] in (["--yes"], ["-y"]) and words[0] != "apply_log":
+        words, is_sure = words[:-1], True
+    command = " ".join(words[:-1])
+    if words[-1:] in (["--help"], ["-h"]) and command in (*raft_usage.COMMANDS, "snapshot save"):
+        streams.print_lines(raft_usage.help_for(command))
+        return 0
+    if words[:2] == ["snapshot", "save"]:
+        return save_snapshot(session, words[2:])
+    try:
+        command, arguments = raft_usage.parse_raft_command(words, raft_usage.DNSLBCTL)
+    except raft_usage.RaftUsageError as error:
+        names = (word.partition("=")[0] for word in words[1:] if word.startswith("-"))
+        if late := next((name for name in names if cli.find_option(name, cli.OPTIONS)), None):
+            sys.stderr.write(f"dnslbctl: {late} must come before {session.call.arguments[0]}\n")
+        sys.stderr.write(f"{error}\n")
+        return 2
+    if command in raft_usage.NEEDS_CONFIRMATION and not is_sure:
+        confirm_raft_command(session, command, arguments)
+    _run_raft_command(session, command, arguments)
+    return 0
+
+
+def _run_raft_command(session: CommandSession, command: str, arguments: list[str]) -> None:
+    """Send a Raft command and print its result, with a summary if standard error is a terminal."""
+    from dnslbctl.state import raft_outcome  # noqa: PLC0415 - rare
+
+    request: dict[str, object] = {"command": command, "arguments": arguments}
+    if session.call.has("--async"):
+        request["async"] = True
+    client = session.command_client()
+    is_interactive = sys.stderr.isatty() and not session.call.has("--async")
+    changes_members = is_interactive and command in raft_outcome.MEMBERSHIP_COMMANDS
+    before = raft_outcome.fetch_members(client) if changes_members else None
+    wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
+    reply = client.post("/raft", request, wait_s).value
+    values, summary = reply["values"], ""
+    session.show(values, lambda: map(output.sanitize, reply["lines"]))
+    if changes_members:
+        summary = raft_outcome.summarize_change(client, command, arguments, before)
+    elif is_interactive and command.startswith("leadership_transfer"):
+        summary = f"{values['id']} is now the leader (term {values['term']})"
+    if summary:
+        sys.stderr.write(f"{output.sanitize(summary)}\n")
+
+
+def confirm_raft_command(session: CommandSession, command: str, arguments: list[str]) -> None:
+    """Show the effect of a destructive Raft command and prompt for confirmation.
+
+    Raises `Refused` if the user declines or there is no terminal.
+    """
+    if not prompt.at_terminal():
+        raise Refused(f"{session.call.arguments[0]} requires --yes when not run from a terminal")
+    if command in ("demote_voter", "remove_server"):
+        from dnslbctl.console.quorum_impact import describe_quorum_impact  # noqa: PLC0415 - rare
+
+        streams.print_lines(
+            map(output.sanitize, describe_quorum_impact(session.client(), command, *arguments))
+        )
+    prompt.confirm(f"Run {' '.join(session.call.arguments)}?")
+
+
+def save_snapshot(session: CommandSession, arguments: list[str]) -> int:
+    """Run `raft snapshot save FILE`, replacing the file atomically."""
+    if len(arguments) != 1:
+        raise cli.UsageError("raft snapshot save requires exactly one FILE", "raft")
+    from dnslbctl.raft import backup_writer as raft_backup_writer  # noqa: PLC0415 - rare
+
+    path = arguments[0]
+    if stale := raft_backup_writer.save(path, session.get("/snapshot").value):
+        sys.stderr.write(
+            f"dnslbctl: warning: the snapshot may be stale: {output.sanitize(stale)}\n"
+        )
+    if not session.json:
+        streams.print_lines(
+            [f"saved {output.sanitize(path)}; to restore it, use dnslb raft recover --from"]
+        )
+    return 0
+
+
+# --------------------------------------------------------------------------------------- other
+
+
+def reload(session: CommandSession) -> int:
+    wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
+    show_reply(session, session.command_client().post("/reload", {}, wait_s).value)
+    return 0
+
+
+def exec_dnslb(session: CommandSession) -> int:
+    """Replace this process with `dnslb`, which implements `config` and `pki`."""
+    words = ["dnslb", session.call.verb, *session.call.arguments]
+    beside = os.path.join(os.path.dirname(os.path.abspath(sys.argv[0])), "dnslb")
+    program = beside if os.access(beside, os.X_OK) and os.path.isfile(beside) else "dnslb"
+    sys.stdout.flush()
+    try:
+        os.execvp(program, words)
+    except OSError as error:
+        why_not = error.strerror or str(error)
+        sentence = f"cannot run {program}, which implements the {words[1]} command: {why_not}"
+        raise Failed(sentence) from error
+
+
+def completion(session: CommandSession) -> int:
+    from dnslbctl.completion import SHELLS, script  # noqa: PLC0415 - rare
+
+    shell = session.call.arguments[0]
+    if shell not in SHELLS:
+        raise cli.UsageError(
+            f"unsupported shell {shell!r}; expected one of {', '.join(SHELLS)}", "completion"
+        )
+    streams.print_lines([script(shell)])
+    return 0
+
+
+def complete(session: CommandSession) -> int:
+    """Print completion candidates, one per line, for the shell completion scripts.
+
+    Prints nothing if the candidates require a daemon that is unreachable. Scripts from older
+    releases pass a kind of word instead of the command line.
+    """
+    from dnslbctl import completion  # noqa: PLC0415 - rare
+
+    def reach(given: Mapping[str, str]) -> Callable[[str], Reply]:
+        where = {o: given[o] for o in ("--socket", *cli.REMOTE_OPTIONS) if o in given}
+        call = cli.Invocation("", [], {"--timeout": COMPLETION_TIMEOUT, **where})
+        cli.check_options(call)
+        return CommandSession(call, warns=False).get
+
+    how, *typed = session.call.arguments or [""]
+    try:
+        if how == completion.LINE:
+            found = completion.complete_words(completion.split_line("".join(typed)), reach)
+        elif how == completion.WORDS:
+            found = completion.complete_words(typed, reach)
+        else:
+            found = [*completion.candidates_of_kind(how, session.get)]
+        streams.print_lines(found)
+    except (Failed, cli.UsageError):
+        return 1
+    return 0
+
+
+HANDLERS: dict[str, Callable[[CommandSession], int]] = {
+    "console": console,
+    "status": run_read_command,
+    "members": run_read_command,
+    "endpoints": run_read_command,
+    "changes": run_read_command,
+    "events": events,
+    "availability": availability,
+    "overrides": run_read_command,
+    "why": run_read_command,
+    "drain": run_override,
+    "force-up": run_override,
+    "force-down": run_override,
+    "clear": run_override,
+    "undrain": run_override,
+    "pause": forward_command,
+    "resume": forward_command,
+    "approve": forward_command,
+    "drop": forward_command,
+    "release": release,
+    "sync": sync,
+    "learn": forward_command,
+    "reload": reload,
+    "raft": raft,
+    "config": exec_dnslb,
+    "pki": exec_dnslb,
+    "completion": completion,
+    cli.COMPLETE: complete,
+}

@@ -1,0 +1,152 @@
+"""The commands that set and remove endpoint overrides: drain, force-up, force-down and clear.
+
+The daemon takes one endpoint per request. With several, all arguments are checked first, so that
+a typo changes nothing; the requests then go out in order and stop at the first failure.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING
+
+from dnslbctl.client import Denied, Failed, Refused, query
+from dnslbctl.command import prompt
+from dnslbctl.command.command_request import send_command, show_reply
+from dnslbctl.connection.issued_command import IssuedCommand
+from dnslbctl.connection.session import CommandSession
+from dnslbctl.state.name_matching import is_endpoint, resolve_partial_name
+from dnslbctl.text import output, streams
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+MATCHES_LISTED_MAX = 20
+_WAITING = (
+    "waiting for the name servers to update and for cached responses to expire; "
+    "Ctrl-C does not undo the drain"
+)
+
+
+def run_override(session: CommandSession) -> int:
+    """Run `drain`, `force-up`, `force-down` or `clear` on each endpoint on the command line."""
+    kind = "clear" if session.call.verb == "undrain" else session.call.verb
+    subjects = [*dict.fromkeys(session.call.arguments)]
+    matches = {subject: _find_matches(session, kind, subject) for subject in subjects}
+    unmatched = [subject for subject in subjects if not matches[subject]]
+    if len(subjects) > 1:
+        for subject in unmatched:
+            _reject_load_balancer_name(session, kind, subject)
+    _confirm_ambiguous(session, kind, matches)
+    if kind == "drain" and session.call.has("--wait") and sys.stderr.isatty():
+        sys.stderr.write(f"{_WAITING}\n")
+    if len(subjects) > 1:
+        _send_each(session, kind, subjects)
+        return 0
+    try:
+        show_reply(session, send_command(session, kind, subjects, wait=session.call.has("--wait")))
+    except Refused as refusal:
+        if unmatched and not isinstance(refusal, Denied):
+            _reject_load_balancer_name(session, kind, subjects[0])
+        raise
+    return 0
+
+
+def _find_matches(session: CommandSession, kind: str, subject: str) -> list[messages.Endpoint]:
+    """Return the endpoints that an argument matches, raising `Refused` if there are none.
+
+    `clear` needs no match, because an override can outlive its endpoint's configuration.
+    """
+    lb = session.call.given.get("--lb")
+    reply = session.command_client().get("/endpoints" + query(lb=lb, called=subject))
+    matches: list[messages.Endpoint] = reply.value
+    if not matches and kind != "clear":
+        _reject_load_balancer_name(session, kind, subject)
+        where = f" in {lb}" if lb else ""
+        advice = _suggest_site(session, subject) or "dnslbctl endpoints lists them"
+        raise Refused(f"no endpoint matches {subject}{where}; {advice}")
+    return matches
+
+
+def _suggest_site(session: CommandSession, subject: str) -> str:
+    """Return a hint if `subject` is a site without its prefix or an unknown site, or else ""."""
+    site = subject.removeprefix("site:")
+    if is_endpoint(site):
+        return ""
+    endpoints = session.command_client().get("/endpoints").value
+    sites = sorted({endpoint["site"] for endpoint in endpoints if endpoint.get("site")})
+    if site == subject:
+        return f"did you mean site:{site}?" if site in sites else ""
+    return f"the sites are {output.addresses(sites, 10)}" if sites and site not in sites else ""
+
+
+def _reject_load_balancer_name(session: CommandSession, kind: str, subject: str) -> None:
+    """Raise `Refused` if `subject` names a load balancer where an endpoint was expected."""
+    if is_endpoint(subject):
+        return
+    names = [endpoint["lb"] for endpoint in session.command_client().get("/endpoints").value]
+    if name := resolve_partial_name(subject, names):
+        raise Refused(
+            f"{name} is a load balancer, but {kind} takes an endpoint; "
+            f"dnslbctl endpoints {name} lists them"
+        )
+
+
+def _confirm_ambiguous(
+    session: CommandSession, kind: str, matches: dict[str, list[messages.Endpoint]]
+) -> None:
+    """List the endpoints that each ambiguous argument matches and, on a terminal, ask for
+    confirmation.
+
+    An argument is ambiguous if it matches several addresses or load balancers, and is not a site.
+    Without a terminal, as in a script, the command applies to all matches.
+    """
+    ambiguous = {
+        subject: endpoints
+        for subject, endpoints in matches.items()
+        if len({(endpoint["lb"], endpoint["address"]) for endpoint in endpoints}) > 1
+        and not subject.strip().lower().startswith("site:")
+    }
+    if session.json or not ambiguous:
+        return
+    from dnslbctl.pages.endpoints import namer  # noqa: PLC0415 - rare
+
+    for subject, endpoints in ambiguous.items():
+        lines = [f"{subject} matches {output.count(len(endpoints), 'endpoint')}:"]
+        name = namer(endpoints)
+        lines += [f"  {e['lb']}  {name(e)}" for e in endpoints[:MATCHES_LISTED_MAX]]
+        if (more := len(endpoints) - MATCHES_LISTED_MAX) > 0:
+            lines.append(f"  and {more} more")
+        streams.print_lines(map(output.sanitize, lines))
+    if prompt.at_terminal() and not session.call.has("--yes"):
+        prompt.confirm(f"{kind} all of them?", " (--lb NAME selects one load balancer)")
+        session.restart_timeout()
+
+
+def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
+    """Send the command for each subject, and report how far it got if one fails.
+
+    With --wait, all are applied before waiting for any, so that their TTLs elapse together.
+    """
+    sentences: list[str] = []
+    issued = {subject: IssuedCommand(session.elapsed_s) for subject in subjects}
+    for wait in (False, True) if session.call.has("--wait") else (False,):
+        for index, subject in enumerate(subjects):
+            try:
+                reply = send_command(session, kind, [subject], wait=wait, issued=issued[subject])
+            except Failed as error:
+                applied, skipped = (
+                    (subjects, []) if wait else (subjects[:index], subjects[index + 1 :])
+                )
+                progress = [f"{kind} was applied to {', '.join(applied)}"] if applied else []
+                progress += [f"not attempted: {', '.join(skipped)}"] if skipped else []
+                error.args = (f"{subject}: {error}\n{'; '.join(progress)}",)
+                raise
+            # With --wait, each command is sent once to apply it and again to wait for it. Drop the
+            # first sentence of the second reply, which only acknowledges the repeat.
+            if wait:
+                del reply["sentences"][:1]
+            sentences += reply["sentences"]
+            if not session.json:
+                show_reply(session, reply)
+    if session.json:
+        show_reply(session, {"ok": True, "sentences": sentences})

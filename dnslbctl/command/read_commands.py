@@ -1,0 +1,303 @@
+"""The read-only commands: each queries the daemon and returns a `CommandOutput`.
+
+They print no results themselves, so that --watch can call them repeatedly.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+from dnslbctl import cli
+from dnslbctl.client import Denied, Elsewhere, Failed, Refused, Reply, query, quote
+from dnslbctl.connection.session import CommandSession
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+
+ASIDE_S = 1.0
+_OPTIONAL_RESOURCES = ("members", "changes")
+WIDE = 120
+"""The terminal width from which the endpoint table has room for a NAME column."""
+
+
+class CommandOutput:
+    """The result of a read-only command, ready to be printed as JSON or as text.
+
+    `value` is the JSON value, `page` renders it as lines, and `at` is the daemon's time.
+    `exit_code` is set if the exit code is itself the result (`status --check`). `top` renders the
+    page when only that many lines are visible, with empty placeholders for the rest.
+    """
+
+    __slots__ = ("at", "exit_code", "page", "top", "value")
+
+    def __init__(
+        self,
+        reply: Reply,
+        page: Callable[[], Iterable[str]],
+        exit_code: int | None = None,
+        top: Callable[[int], Iterable[str]] | None = None,
+    ) -> None:
+        self.value, self.at = reply.value, reply.at
+        self.page, self.exit_code = page, exit_code
+        self.top = top or (lambda height: page())
+
+
+def status(session: CommandSession) -> CommandOutput:
+    from dnslbctl.pages.status import check_page, status_page  # noqa: PLC0415 - only this verb
+
+    reply = session.get("/status")
+    value: messages.Status = reply.value
+    if not session.call.has("--check"):
+        known = (
+            []
+            if session.json
+            else [_fetch_optional(session, f"/{what}") for what in _OPTIONAL_RESOURCES]
+        )
+        return CommandOutput(reply, lambda: status_page(value, session.terminal, *known))
+    urgent = any(row["severity"] != "info" for row in value["attention"])
+    code = 4 if value["leader"] is None else int(urgent)
+    return CommandOutput(reply, lambda: check_page(value, session.terminal), code)
+
+
+def _fetch_optional(session: CommandSession, target: str) -> list[Any]:
+    """Fetch optional details for the status page, or return [] on an error or a slow response.
+
+    The short timeout keeps a hung leader from delaying the page.
+    """
+    client = session.client()
+    timeout_s, client.timeout_s = client.timeout_s, min(client.timeout_s, ASIDE_S)
+    try:
+        return client.get(target).value  # type: ignore[no-any-return]
+    except Failed:
+        return []
+    finally:
+        client.timeout_s = timeout_s
+
+
+def members(session: CommandSession) -> CommandOutput:
+    from dnslbctl.pages.members import members_page  # noqa: PLC0415 - only this verb needs it
+
+    reply = session.get("/members")
+    return CommandOutput(reply, lambda: members_page(reply.value, session.terminal))
+
+
+def endpoints(session: CommandSession) -> CommandOutput:
+    given = session.call.given
+    if session.call.arguments:
+        if "--lb" in given:
+            raise cli.UsageError("NAME and --lb cannot be combined", "endpoints")
+        reply = _query_by_partial_name(session, lambda name: _fetch_endpoints(session, lb=name))
+    else:
+        reply = _fetch_endpoints(session, lb=given.get("--lb"))
+    # With --watch only one screenful is visible, so the worst endpoints must come first.
+    keys = cli.split_commas(given.get("--sort", "state" if "--watch" in given else ""))
+    states, sites = (
+        cli.split_commas(given.get("--state", "")),
+        cli.split_commas(given.get("--site", "")),
+    )
+    unfiltered = reply.value
+    if keys or states or sites:
+        from dnslbctl.state.endpoint_filters import filter_endpoints, sort_endpoints  # noqa: PLC0415
+
+        reply.value = sort_endpoints(filter_endpoints(reply.value, states, sites), keys)
+        if not reply.value and (states or sites):
+            return CommandOutput(reply, lambda: ["no endpoints match the filter"])
+    return _endpoints_view(session, reply, unfiltered, mixed=keys[:1] not in ([], ["name"]))
+
+
+def _services_flag(session: CommandSession) -> str | None:
+    """Return the `services` parameter, which lets text output show `mysql://` for `tcp://`."""
+    return None if session.json else "1"
+
+
+def _fetch_endpoints(session: CommandSession, lb: str | None, called: str | None = None) -> Reply:
+    return session.get("/endpoints" + query(lb=lb, called=called, services=_services_flag(session)))
+
+
+def _endpoints_view(
+    session: CommandSession, reply: Reply, unfiltered: list[messages.Endpoint], *, mixed: bool
+) -> CommandOutput:
+    """Build the view of the endpoint table.
+
+    `mixed` means that the rows are not grouped by load balancer; they then get a NAME column if
+    there is room.
+    """
+    from dnslbctl.pages.endpoints import endpoints_page  # noqa: PLC0415 - few verbs need it
+
+    why = "" if session.json else _why_unread(session, reply.value)
+    is_any_out = any(one["counts_as"] == "living" and not one["published"] for one in reply.value)
+    changes = _fetch_optional(session, "/changes") if is_any_out and not session.json else []
+
+    def page(height: int | None = None) -> list[str]:
+        terminal, several = session.terminal, len({one["lb"] for one in reply.value}) > 1
+        column = mixed and several and (terminal.width or WIDE) >= WIDE
+        seen = reply.value[:height]
+        lines = endpoints_page(
+            seen,
+            reply.at,
+            terminal,
+            mixed=column,
+            unfiltered=unfiltered,
+            why_unread=why,
+            changes=changes,
+        )
+        return lines + [""] * (len(reply.value) - len(seen))
+
+    return CommandOutput(reply, page, top=page)
+
+
+def _why_unread(session: CommandSession, endpoints: list[messages.Endpoint]) -> str:
+    """Return why none of the endpoints' DNS records are known, or "" if some are."""
+    if not endpoints or not all(one.get("unread") for one in endpoints):
+        return ""
+    from dnslbctl.pages.status import why_unread  # noqa: PLC0415 - rare
+
+    known: Any = _fetch_optional(session, "/status")
+    return why_unread(known) if known else ""
+
+
+def changes(session: CommandSession) -> CommandOutput:
+    from dnslbctl.pages import changes as pages  # noqa: PLC0415 - few verbs
+    from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few verbs
+
+    summary: Any = None if session.json else session.get("/status").value
+    everything = "1" if session.call.has("--all") else None
+    since = session.call.given.get("--since")
+    reply = session.get("/changes" + query(all=everything, since=since))
+
+    def page() -> list[str]:
+        if since and not reply.value:
+            return [pages.no_changes_in_period(summary)]
+        waiting = pages.propagation_lines(reply.value, summary["zones"], reply.at, session.terminal)
+        rejected = rejected_change_ids(summary)
+        table = pages.changes_page(reply.value, reply.at, session.terminal, rejected=rejected)
+        return [*table, *waiting]
+
+    return CommandOutput(reply, page)
+
+
+def overrides(session: CommandSession) -> CommandOutput:
+    from dnslbctl.pages.overrides import overrides_page  # noqa: PLC0415 - only this verb needs it
+
+    reply = session.get("/overrides")
+    return CommandOutput(reply, lambda: overrides_page(reply.value, reply.at, session.terminal))
+
+
+def why(session: CommandSession) -> CommandOutput:
+    from dnslbctl.state.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
+
+    if is_endpoint(session.call.arguments[0]):
+        return _why_endpoint(session)
+    try:
+        reply = _query_by_partial_name(session, lambda name: _fetch_why(session, name))
+    except (Denied, Elsewhere):
+        raise
+    except Refused:
+        # A CNAME target is an endpoint whose name looks like that of a load balancer.
+        if not session.get("/endpoints" + query(called=session.call.arguments[0])).value:
+            raise
+        return _why_endpoint(session)
+    return _why_page(session, reply)
+
+
+def _fetch_why(session: CommandSession, name: str) -> Reply:
+    at = session.call.given.get("--at")
+    return session.get(f"/why/{quote(name)}" + query(at=at, services=_services_flag(session)))
+
+
+def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
+    from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few verbs
+    from dnslbctl.pages.why import why_page  # noqa: PLC0415 - only this verb needs it
+
+    in_past = session.call.has("--at")
+    has_held = not session.json and any(one["state"] == "held" for one in reply.value["changes"])
+    rejected = rejected_change_ids(session.get("/status").value) if has_held else ()
+    return CommandOutput(
+        reply,
+        lambda: why_page(
+            reply.value, reply.at, session.terminal, in_past=in_past, rejected=rejected
+        ),
+    )
+
+
+def _why_endpoint(session: CommandSession) -> CommandOutput:
+    """Explain an endpoint: show its load balancer's page, or a table if it serves several."""
+    from dnslbctl.state.endpoint_filters import sort_endpoints  # noqa: PLC0415 - few calls need it
+    from dnslbctl.state.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
+
+    text, lb = session.call.arguments[0], session.call.given.get("--lb")
+    reply = _fetch_endpoints(session, lb=lb, called=text)
+    names = sorted({endpoint["lb"] for endpoint in reply.value})
+    if not names:
+        host = text.partition("://")[2].partition("/")[0].partition(":")[0]
+        # The argument is a URL with a host name, as copied from a browser, so explain that name.
+        if host and not is_endpoint(host):
+            session.call.arguments[0] = host
+            return why(session)
+        raise Refused(f"no endpoint matches {text}; dnslbctl endpoints lists them")
+    if len(names) == 1 and not session.json:
+        told = _fetch_why(session, names[0])
+        called = {endpoint["endpoint"] for endpoint in reply.value}
+        told.value["endpoints"] = [e for e in told.value["endpoints"] if e["endpoint"] in called]
+        return _why_page(session, told)
+    if session.call.has("--at"):
+        raise Refused(
+            f"--at needs a single load balancer, but {text} belongs to {len(names)}; specify "
+            f"one by name, such as {names[0]}"
+        )
+    reply.value = sort_endpoints(reply.value, ["state"])
+    may_be_standby = any(one["priority"] and not one["published"] for one in reply.value)
+    unfiltered = session.get("/endpoints" + query(lb=lb)).value if may_be_standby else reply.value
+    return _endpoints_view(session, reply, unfiltered, mixed=True)
+
+
+def _query_by_partial_name(session: CommandSession, ask: Callable[[str], Reply]) -> Reply:
+    """Call `ask` for the load balancer named by the first argument.
+
+    The argument is a full name, or a part that matches only one name. A partial match is reported,
+    because a mistyped name can be part of another one.
+    """
+    text = session.call.arguments[0]
+    try:
+        return ask(text)
+    except (Denied, Elsewhere):
+        raise
+    except Refused as refused:
+        from dnslbctl.state.name_matching import resolve_partial_name, similar_names  # noqa: PLC0415
+
+        names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
+        if (name := resolve_partial_name(text, names)) == text:
+            raise  # the name exists, so the error has another cause
+        if name is None:
+            near = cli.suggest_closest(text, similar_names(text, names))
+            if near and text.casefold().rstrip(".") in session.get("/status").value["released"]:
+                raise  # the name is spelled correctly, but is no longer configured
+            raise Refused(f"{refused}{near}") from refused
+    session.call.arguments[0] = name  # keep the resolved name for later --watch refreshes
+    reply = ask(name)
+    session.note(f"showing {name}, a partial match for {text}")
+    return reply
+
+
+def availability(session: CommandSession) -> CommandOutput:
+    from dnslbctl.pages.availability import availability_page  # noqa: PLC0415 - only this verb
+
+    def ask(name: str | None) -> Reply:
+        since = session.call.given.get("--since")
+        return session.get("/availability" + query(since=since, lb=name))
+
+    reply = _query_by_partial_name(session, ask) if session.call.arguments else ask(None)
+    return CommandOutput(reply, lambda: availability_page(reply.value, session.terminal))
+
+
+VIEWS: dict[str, Callable[[CommandSession], CommandOutput]] = {
+    "status": status,
+    "members": members,
+    "endpoints": endpoints,
+    "changes": changes,
+    "overrides": overrides,
+    "why": why,
+    "availability": availability,
+}

@@ -1,0 +1,180 @@
+"""One invocation of ``dnslbctl``: its arguments, its connection to the daemon, and its output."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from dnslb.api.codec import encode
+from dnslbctl import cli
+from dnslbctl.client import (
+    MEMBERS_MAX,
+    Client,
+    RemoteClient,
+    Reply,
+    find_leader,
+    find_members,
+    split_address,
+)
+from dnslbctl.text import output, streams
+from dnslbctl.text.output import Terminal
+from dnslbctl.usage.raft_usage import MULTI
+
+if TYPE_CHECKING:
+    from dnslbctl.tls import Credentials
+
+READ_TIMEOUT_S = 10.0
+COMMAND_TIMEOUT_S = 30.0
+
+
+class CommandSession:
+    """The context of one command: its arguments, its client for the daemon, and its output.
+
+    With `warns`, a world-readable private key causes a warning.
+    """
+
+    def __init__(self, call: cli.Invocation, *, warns: bool = True) -> None:
+        self.call = call
+        self._warns = warns
+        self.json = call.has("--json")
+        self.stale = ""
+        """Why the last response may be out of date, or ""."""
+        self.missing = ""
+        """What may be missing from the last response and why, or ""."""
+        self._client: Client | None = None
+        self._began_at = time.monotonic()
+        """The monotonic time from which --timeout counts; a confirmation prompt resets it."""
+
+    @property
+    def elapsed_s(self) -> float:
+        """The seconds of --timeout that have been used."""
+        return time.monotonic() - self._began_at
+
+    def restart_timeout(self) -> None:
+        """Count --timeout from now, so that time spent at a prompt is not included."""
+        self._began_at = time.monotonic()
+
+    def renewed(self) -> CommandSession:
+        """Return a new session for the same command line, which locates the daemon again."""
+        return CommandSession(self.call, warns=False)
+
+    @property
+    def terminal(self) -> Terminal:
+        """The output's current capabilities, detected each time because windows can be resized."""
+        try:
+            columns = os.get_terminal_size(sys.stdout.fileno()).columns or 80
+        except (OSError, ValueError):
+            columns = None  # the output is a pipe or a file
+        return output.Terminal.detect(os.environ, columns=columns, encoding=sys.stdout.encoding)
+
+    def client(self) -> Client:
+        """Return the client for the selected daemon, locating it on first use.
+
+        Raises `Failed` or `UsageError`.
+        """
+        if self._client is None:
+            self._client = self._find()
+        return self._client
+
+    def command_client(self) -> Client:
+        """Return the client to use for commands that change state.
+
+        For such commands, --timeout limits how long the daemon may work, and the client waits that
+        long plus its own timeout. The client's timeout is capped here, so that the total is not
+        twice --timeout.
+        """
+        client = self.client()
+        client.timeout_s = min(client.timeout_s, READ_TIMEOUT_S)
+        return client
+
+    def console_clients(self) -> Sequence[Client]:
+        """Return the clients for the console: a reachable one first, then the fallbacks.
+
+        Any member will do, leader or not, because all show the same state. A member that the
+        operator selected with --address has no fallback.
+        """
+        if self._is_remote():
+            return find_members(*self._members())
+        client = self.client()
+        client.probe()
+        return [client]
+
+    def _is_remote(self) -> bool:
+        return any(option in self.call.given for option in cli.REMOTE_OPTIONS)
+
+    def _find(self) -> Client:
+        if self._is_remote():
+            members, timeout_s, credentials = self._members()
+            if "--address" in self.call.given:
+                return RemoteClient(members[0], timeout_s, credentials)
+            return find_leader(members, timeout_s, credentials)
+        if path := self.call.given.get("--socket") or os.environ.get("DNSLB_SOCKET"):
+            return Client(path, self._timeout_s)
+        from dnslbctl.connection.socket_discovery import find_instance, find_process  # noqa: PLC0415
+
+        find = find_process if self.call.verb == "reload" else find_instance
+        return find(os.environ, self._timeout_s)
+
+    @property
+    def _timeout_s(self) -> float:
+        return self.call.seconds("--timeout", READ_TIMEOUT_S)
+
+    def _members(self) -> tuple[list[str], float, Credentials | None]:
+        """Return the addresses from --address or --leader, the timeout and the TLS credentials.
+
+        Raises `Failed` or `UsageError`.
+        """
+        given = self.call.given
+        option = "--address" if "--address" in given else "--leader"
+        try:
+            members = [given[option]] if option == "--address" else split_members(given[option])
+            split_address(members[0])
+        except ValueError as error:
+            raise cli.UsageError(f"{option}: {error}", self.call.verb) from error
+        credentials = None
+        if "--ca" in given:
+            from dnslbctl.tls import Credentials  # noqa: PLC0415 - ssl is slow to import
+
+            credentials = Credentials(given["--ca"], given["--crt"], key := given["--key"])
+            if self._warns and os.stat(key).st_mode & stat.S_IROTH:
+                warning = f"{key} is world-readable; fix it with chmod o-r"
+                sys.stderr.write(f"dnslbctl: --key: {output.sanitize(warning)}\n")
+        return members, self._timeout_s, credentials
+
+    def get(self, target: str) -> Reply:
+        """Send a GET request, and warn on standard error if the response is stale or partial."""
+        reply = self.client().get(target)
+        self.stale = reply.stale and f"this data may be out of date: {reply.stale}"
+        self.missing = reply.missing
+        for sentence in (self.stale, self.missing):
+            if sentence and not self.call.has("--watch"):
+                sys.stderr.write(f"{output.sanitize(sentence)}\n")
+        return reply
+
+    def note(self, sentence: str) -> None:
+        """Print a remark about the text output to standard error; with --json, print nothing."""
+        if not self.json:
+            sys.stderr.write(f"dnslbctl: {output.sanitize(sentence)}\n")
+
+    def show(self, value: object, lines: Callable[[], Iterable[str]]) -> None:
+        """Print `value` as JSON if --json was given, otherwise the result of `lines`."""
+        if self.json:
+            streams.write_bytes(encode(value) + b"\n")
+        else:
+            streams.print_lines(lines())
+
+
+def split_members(text: str) -> list[str]:
+    """Return the unique addresses in `multi:///A,B,C`, raising ValueError if it is malformed."""
+    members = [part.strip() for part in text.removeprefix(MULTI).split(",")]
+    if not text.startswith(MULTI) or not all(members) or len(members) > MEMBERS_MAX:
+        raise ValueError(
+            f"invalid value {text[:80]!r}; expected {MULTI}A,B,C with one address per member"
+        )
+    for member in members:
+        split_address(member)
+    return list(dict.fromkeys(members))

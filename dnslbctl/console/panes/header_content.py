@@ -1,0 +1,206 @@
+"""The content of the header, the tab bar and the banner. No I/O.
+
+The status label is the `headline` that `dnslbctl status` shows, unless the console has lost its
+connection.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.codec import from_time, to_time
+from dnslbctl.console.rows import RowFormatter
+from dnslbctl.pages.alerts import held_and_rejected_counts, root_cause_alerts
+from dnslbctl.pages.headline import DRY_RUN, headline, is_health_unknown
+from dnslbctl.pages.overview import client_impact_banner
+from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
+from dnslbctl.text.output import Span, display_width, format_expiry, sanitize, short_duration
+
+_RECONNECTING_HINT = "Reconnecting; press x to troubleshoot."
+
+
+@dataclass(frozen=True, slots=True)
+class Disconnection:
+    """The reason why the console is disconnected, and the age of its data."""
+
+    why: str
+    age_s: float | None
+    """Seconds since the last update, or None if the console has never been connected."""
+
+
+def status_label(rows: RowFormatter, trouble: Disconnection | None) -> Span:
+    """Return the overall status label, such as HEALTHY or STALE, and its tone."""
+    if trouble is not None:
+        return ("STALE" if rows.picture.known else "CONNECTING"), "bad"
+    said, tone, _ = headline(rows.picture.status, rows.picture.members)
+    return said, "bad" if said == DRY_RUN else tone
+
+
+def header_fields(rows: RowFormatter, width: int) -> list[Span]:
+    """Return the header fields after the status label: leader, voters, warnings and version.
+
+    The least important fields are dropped until the rest fit into `width`.
+    """
+    if not rows.picture.known:
+        return []
+    status = rows.picture.status
+    leader = status["leader"]
+    parts: list[tuple[int, list[Span]]] = []
+    if status["election"] == "singleton":
+        parts.append((4, [("singleton", "dim")]))
+    elif leader is None:
+        parts.append((0, [("no leader", "bad")]))
+    else:
+        parts.append((0, [("leader ", "dim"), (sanitize(leader["id"]), "bold")]))
+        if leader["id"] == status["instance_id"]:
+            parts.append((1, [(" (here)", "dim")]))
+    if status["election"] == "raft" and rows.picture.voters():
+        parts += _voters(rows)
+    if status["term"] is not None and status["election"] != "singleton":
+        parts.append((3, [("term ", "dim"), (str(status["term"]), "")]))
+    if status["dry_run"]:
+        parts.append((0, [("DRY RUN", "held")]))
+    if status["provider"] is None:
+        parts.append((2, [("no provider", "warn")]))
+    elif not status["fenced"]:
+        parts.append((1, [("unfenced", "warn")]))
+    if status["provider"] is not None:
+        parts.append((5, [(f"provider {sanitize(status['provider'])}", "dim")]))
+    parts.append((5, [(f"version {sanitize(status['version'])}", "dim")]))
+    parts.append((6, [(f"uptime {short_duration(_uptime_s(rows))}", "dim")]))
+    while parts and _width(parts) > width:
+        parts.remove(max(parts, key=lambda part: part[0]))
+    spans: list[Span] = []
+    for _, part in parts:
+        spans += [*([] if _continues(part) else [("  ", "")]), *part]
+    return spans
+
+
+def _uptime_s(rows: RowFormatter) -> float:
+    """Return the daemon's uptime, extrapolated because no update is sent just for passing time."""
+    status = rows.picture.status
+    return float(status["uptime_seconds"] + max(rows.now_s - from_time(status["at"]), 0.0))
+
+
+def _continues(part: Sequence[Span]) -> bool:
+    """Return whether a header field continues the previous one, and so needs no separator."""
+    return part[0][0].startswith((",", " ("))
+
+
+def _width(parts: Sequence[tuple[int, list[Span]]]) -> int:
+    return sum(
+        2 * (not _continues(part)) + sum(display_width(text) for text, _ in part)
+        for _, part in parts
+    )
+
+
+def _voters(rows: RowFormatter) -> list[tuple[int, list[Span]]]:
+    voters = rows.picture.voters()
+    lost = sum(map(is_unreachable, voters))
+    unseen = sum(map(is_reachability_unknown, voters))
+    spare = rows.picture.failure_tolerance(len(voters) - lost - unseen)
+    tone = "bad" if spare + unseen < 0 else "warn" if spare <= 0 else ""
+    reached = f"{len(voters) - lost - unseen}/{len(voters)}"
+    bears = f", failure tolerance {spare}"
+    if spare < 0:
+        bears = ", no quorum" if spare + unseen < 0 else ", quorum unconfirmed"
+    seen = tone or ("warn" if lost or unseen else "")
+    return [
+        (0 if seen else 1, [("voters ", "dim"), (reached, seen)]),
+        (4, [(bears, tone or "dim")]),
+    ]
+
+
+def installation_name(rows: RowFormatter) -> str:
+    """Return the installation's name for the header: the owner id, or else the instance id."""
+    if not rows.picture.known:
+        return ""
+    status = rows.picture.status
+    return sanitize(status["owner_id"] or status["instance_id"])
+
+
+def clock(rows: RowFormatter) -> str:
+    return f"{to_time(rows.now_s)[11:19]}Z" if rows.picture.known else ""
+
+
+def tab_counts(rows: RowFormatter) -> dict[str, tuple[str, Span]]:
+    """Return, for each tab, its row count and a short problem indicator."""
+    if not rows.picture.known:
+        return {}
+    picture, status = rows.picture, rows.picture.status
+    urgent = sum(row["severity"] != "info" for row in root_cause_alerts(status))
+    worst = "bad" if any(r["severity"] == "critical" for r in status["attention"]) else "warn"
+    endpoints = status["endpoints"]
+    living, total = endpoints["living"], endpoints["total"]
+    up = "unknown" if is_health_unknown(status) else f"{living:,}/{total:,}"
+    lost = sum(map(is_unreachable, picture.members))
+    held, rejected = held_and_rejected_counts(status)
+    failed = sum(change["state"] == "failed" for change in picture.changes)
+    counts = ((held, "held", "held"), (failed, "failed", "bad"), (rejected, "rejected", "dim"))
+    stuck = next(((f"{n} {state}", tone) for n, state, tone in counts if n), ("", "bad"))
+    return {
+        "now": ("", (str(urgent) if urgent else "", worst)),
+        "endpoints": (f"{total:,}", (up if living < total else "", "warn")),
+        "members": (str(len(picture.members)), (f"{lost} down" if lost else "", "bad")),
+        "changes": (str(status["pending_changes"] or ""), stuck),
+        "events": ("", ("", "")),
+    }
+
+
+def banner(rows: RowFormatter, trouble: Disconnection | None) -> Span | None:
+    """Return the banner for conditions that must not be missed, with client impact first."""
+    known = _condition_banner(rows, trouble)
+    if trouble is not None or not (said := client_impact_banner(rows.picture.status, rows)):
+        return known
+    return f"{said} {known[0]}" if known else said, "bad"
+
+
+def _condition_banner(rows: RowFormatter, trouble: Disconnection | None) -> Span | None:
+    if trouble is not None:
+        why = sanitize(trouble.why)
+        why += "" if why.endswith(("?", ".")) else "."
+        if trouble.age_s is None:
+            return f"NO CONNECTION: {why} {_RECONNECTING_HINT}", "bad"
+        age = short_duration(trouble.age_s)
+        text = f"NO CONNECTION: {why} Showing data from {age} ago;"
+        return f"{text} commands are disabled. {_RECONNECTING_HINT}", "bad"
+    status = rows.picture.status
+    if status["role"] == "removed":
+        return (
+            "REMOVED: this instance was removed from its cluster and receives no updates.",
+            "bad",
+        )
+    if status["role"] == "dry-run":
+        return "DRY RUN: this instance does not join its cluster or write to DNS.", "warn"
+    if status["dry_run"]:
+        return "DRY RUN: this instance does not write to DNS.", "warn"
+    if status["role"] == "waiting":
+        info = next((a for a in status["attention"] if a["kind"] == Kind.RAFT_WAITING), None)
+        step = f" {info['next'][:1].upper()}{info['next'][1:]}" if info is not None else ""
+        return (
+            (
+                f"{sanitize(status['instance_id'])} is waiting to be added to a "
+                f"cluster.{sanitize(step)}"
+            ),
+            "warn",
+        )
+    if status["leader"] is None:
+        return (
+            "NO LEADER: DNS is not being updated, and commands are refused.",
+            "bad",
+        )
+    if status["pauses"]:
+        pause = status["pauses"][0]
+        scope = sanitize(pause["scope"]) or "ALL DNS UPDATES"
+        ends = format_expiry(pause["expires_at"], rows.picture.at)
+        more = f" (and {len(status['pauses']) - 1} more)" if len(status["pauses"]) > 1 else ""
+        text = (
+            f"PAUSED: {scope} by {sanitize(pause['by'])}, {ends}: "
+            f"{sanitize(pause['reason'])}{more}."
+        )
+        return f"{text} Failed endpoints stay in DNS. Press p to resume.", "held"
+    if status["gate"] and status["role"] == "leader":
+        return f"DNS updates have not started: {sanitize(status['gate'])}", "warn"
+    return None

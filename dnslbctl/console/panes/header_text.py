@@ -1,0 +1,165 @@
+"""Renders the header, the tab bar and the key bar as styled, clickable text of a given width.
+
+The content of the header and tabs comes from `header_bars`.
+"""
+
+from __future__ import annotations
+
+from rich.style import Style
+from rich.text import Text
+
+from dnslbctl.console.panes import header_content
+from dnslbctl.console.panes.header_content import Disconnection
+from dnslbctl.console.panes.row_filter_sort import PANES
+from dnslbctl.console.rows import DECIDE, RowFormatter
+from dnslbctl.console.terminal.styles import TextStyler
+from dnslbctl.console.widgets.styled_text import GO
+
+Hint = tuple[str, str, str]
+"""One entry of the key bar: key, label and action."""
+
+_MORE_HINTS: tuple[Hint, ...] = (
+    ("/", "Filter", "filter"),
+    (":", "More", "palette"),
+    ("?", "Help", "help"),
+    ("q", "Quit", "quit"),
+)
+_OPTIONAL_HINTS: tuple[Hint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
+"""Key hints that are shown only if there is room."""
+_HINTS: dict[str, tuple[Hint, ...]] = {
+    "now": (("w", "Why", "why"), ("p", "Pause", "pause")),
+    "endpoints": (
+        ("d", "Drain", "drain"),
+        ("f", "Force", "force"),
+        ("c", "Clear", "clear"),
+        ("w", "Why", "why"),
+        ("p", "Pause", "pause"),
+    ),
+    "members": (
+        ("a", "Add voter", "add_voter"),
+        ("t", "Transfer", "transfer"),
+        ("m", "Demote", "demote"),
+        ("r", "Remove", "remove"),
+    ),
+    "changes": (
+        ("x", DECIDE, "decide"),
+        ("w", "Why", "why"),
+        ("p", "Pause", "pause"),
+        ("S", "Sync", "sync"),
+    ),
+    "events": (("w", "Why", "why"), ("p", "Pause", "pause")),
+}
+_MULTISELECT_ACTIONS = ("drain", "force", "clear", "decide")
+_READ_ONLY_ACTIONS = ("why",)
+
+
+class BarRenderer:
+    """Renders the header, tab bar and key bar. With `read_only`, command keys are omitted."""
+
+    def __init__(self, rows: RowFormatter, ink: TextStyler, *, read_only: bool = False) -> None:
+        self._rows = rows
+        self._ink = ink
+        self._read_only = read_only
+
+    def _append_clickable(self, text: Text, words: str, tone: str, action: str) -> None:
+        style = Style.from_meta({GO: action})
+        text.append(self._ink.displayable(words), self._ink.style(tone) + style)
+
+    def header(self, width: int, trouble: Disconnection | None) -> Text:
+        ink, rows = self._ink, self._rows
+        text = Text(no_wrap=True, overflow="crop")
+        text.append(" dnslb ", ink.style("bold"))
+        text.append(
+            ink.displayable(f"{header_content.installation_name(rows)} "), ink.style("bold")
+        )
+        word, tone = header_content.status_label(rows, trouble)
+        text.append(f" {word} " if ink.colour else f"[{word}]", ink.label(tone))
+        if self._read_only:
+            text.append(" ")
+            text.append("READ-ONLY", ink.style("held"))
+        clock = header_content.clock(rows)
+        left = width - text.cell_len - len(clock) - 3
+        for words, span_tone in header_content.header_fields(rows, left):
+            text.append(ink.displayable(words), ink.style(span_tone))
+        text.append(" " * max(width - text.cell_len - len(clock) - 1, 1))
+        text.append(clock, ink.style("dim"))
+        return self._fit(text, width)
+
+    def tabs(self, width: int, active: str) -> Text:
+        """Render the tab bar, dropping row counts, then spacing, then problem indicators until it
+        fits.
+        """
+        for numbers, wrong, gap in (
+            (True, True, 2),
+            (True, True, 1),
+            (False, True, 1),
+            (False, True, 0),
+        ):
+            text = self._tabs(active, gap, numbers=numbers, wrong=wrong)
+            if text.cell_len <= width:
+                return text
+        return self._fit(self._tabs(active, 0, numbers=False, wrong=False), width)
+
+    def _fit(self, text: Text, width: int) -> Text:
+        """Cut a bar that is too wide, and mark the cut."""
+        if text.cell_len > width:
+            text.truncate(max(width - 1, 0))
+            text.append(self._ink.ellipsis)
+        return text
+
+    def _tabs(self, active: str, gap: int, *, numbers: bool, wrong: bool) -> Text:
+        ink = self._ink
+        counts = header_content.tab_counts(self._rows)
+        text = Text(no_wrap=True, overflow="crop")
+        for i, pane in enumerate(PANES, 1):
+            number, (trouble, tone) = counts.get(pane, ("", ("", "")))
+            style = Style.from_meta({GO: f"pane('{pane}')"})
+            here = pane == active
+            # The parentheses keep a count from being read as the next tab's key.
+            is_wrong = trouble and (wrong or pane == "now")
+            count = trouble if is_wrong else number if numbers else ""
+            label = f" {i} {pane.capitalize()} "
+            if here and not ink.colour:
+                label = f"[{label[1:-1]}]"
+            text.append(label, (ink.label("key") if here else ink.style("")) + style)
+            if count:
+                text.append(f"({count})", ink.style(tone if is_wrong else "dim") + style)
+            text.append(" " * gap)
+        text.rstrip()
+        return text
+
+    def key_bar(
+        self, width: int, pane: str, *, on: bool, raft: bool, step: str, marked: int = 0
+    ) -> Text:
+        """Render the key bar for a pane.
+
+        `on` is whether commands can be sent, and `raft` whether membership commands apply. `step`
+        is the label of the `x` key, or "" if it does nothing. `marked` is the number of marked
+        rows.
+        """
+        hints = _HINTS[pane] if pane != "members" or raft else ()
+        if self._read_only:
+            hints = tuple(hint for hint in hints if hint[2] in _READ_ONLY_ACTIONS)
+        if marked:
+            hints = tuple(
+                (k, f"{w} {marked}" if a in _MULTISELECT_ACTIONS else w, a) for k, w, a in hints
+            )
+        if step:
+            hints = (("x", step, "decide"), *(hint for hint in hints if hint[0] != "x"))
+        if self._rows.picture.known and self._rows.picture.status["pauses"]:
+            hints = tuple((k, "Resume" if a == "pause" else w, a) for k, w, a in hints)
+        text = Text(no_wrap=True, overflow="crop")
+        last = _OPTIONAL_HINTS if pane in ("endpoints", "changes") and not self._read_only else ()
+        for key, word, action in (*hints, *_MORE_HINTS, *last):
+            off = (
+                not on
+                and (key, word, action) not in _MORE_HINTS
+                and action not in ("why", "decide")
+            )
+            before = text.copy()
+            text.append(" ")
+            self._append_clickable(text, key, "off" if off else "key", action)
+            self._append_clickable(text, f" {word} ", "off" if off else "", action)
+            if text.cell_len > width:
+                return before
+        return text

@@ -1,0 +1,140 @@
+"""Filters and sorts the rows of each pane, returning their keys. No I/O.
+
+A filter is a list of words that must all occur in a row's text, in any order and ignoring case.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+
+from dnslbctl.console.rows import is_lagging
+from dnslbctl.pages.alerts import root_cause_alerts
+from dnslbctl.state.quorum import is_unreachable
+from dnslbctl.state.viewmodel import OPEN, BalancerModel, Key, ViewModel
+from dnslbctl.text.display_terms import event_label
+
+PANES = ("now", "endpoints", "members", "changes", "events")
+PROBLEMS, NAMES, NEWEST = "problems first", "by name", "newest first"
+SORTS: dict[str, dict[str, str]] = {
+    "endpoints": {PROBLEMS: "state", NAMES: "endpoint", NEWEST: "age"},
+    "members": {PROBLEMS: "state", NAMES: "member"},
+    "changes": {PROBLEMS: "state", NAMES: "record", NEWEST: "when"},
+}
+"""The sort orders of each pane, default first, and the column heading that selects each one."""
+_FINISHED_STATES = ("published", "superseded")
+
+
+def matches(words: Sequence[str], text: str) -> bool:
+    folded = text.casefold()
+    return all(word in folded for word in words)
+
+
+def parse_filter(text: str) -> tuple[str, ...]:
+    return tuple(text.casefold().split())
+
+
+def alert_keys(picture: ViewModel, words: Sequence[str], _: str) -> list[Hashable]:
+    """Return the keys of the matching alerts, in the daemon's order (most severe first)."""
+    return [
+        (row["kind"], row["subject"])
+        for row in root_cause_alerts(picture.status)
+        if not words
+        or matches(words, f"{row['severity']} {row['kind']} {row['subject']} {row['sentence']}")
+    ]
+
+
+def endpoint_keys(
+    picture: ViewModel, words: Sequence[str], sort: str, folded: Collection[str]
+) -> list[Hashable]:
+    """Return the names of the matching load balancers, each followed by its endpoints' keys."""
+    keys: list[Hashable] = []
+    balancers: Iterable[BalancerModel] = picture.balancers(by_name=sort == NAMES)
+    if sort == NEWEST:
+        balancers = sorted(balancers, key=_newest, reverse=True)
+    for balancer in balancers:
+        if words:
+            if found := balancer.filter_keys(_ordered(balancer, sort), words):
+                keys += (balancer.name, *found)
+            continue
+        keys.append(balancer.name)
+        if balancer.name not in folded:
+            keys += _ordered(balancer, sort)
+    return keys
+
+
+def _ordered(balancer: BalancerModel, sort: str) -> Sequence[Key]:
+    """Return a load balancer's endpoint keys in sort order.
+
+    Sorting by name compares lengths first, so that 10.0.0.9 precedes 10.0.0.10.
+    """
+    if sort == PROBLEMS:
+        return balancer.ordered
+    pairs = [*zip(balancer.places, balancer.rows, strict=True)]
+    if sort == NAMES:
+        pairs.sort(key=lambda pair: (len(pair[1].address), pair[1].address))
+    else:
+        pairs.sort(key=lambda pair: pair[1].since, reverse=True)
+    return [key for key, _ in pairs]
+
+
+def _newest(balancer: BalancerModel) -> str:
+    return max((row.since for row in balancer.rows), default="")
+
+
+def member_keys(picture: ViewModel, words: Sequence[str], sort: str) -> list[Hashable]:
+    """Return the ids of the matching members: by name, or unreachable first and then lagging."""
+    found = [
+        m
+        for m in picture.members
+        if not words or matches(words, f"{m['id']} {m['role']} {m['suffrage']} {m['address']}")
+    ]
+    if sort == NAMES:
+        found.sort(key=lambda m: m["id"])
+    else:
+        found.sort(key=lambda m: (not is_unreachable(m), not is_lagging(m)))
+    return [m["id"] for m in found]
+
+
+def change_keys(picture: ViewModel, words: Sequence[str], sort: str) -> list[Hashable]:
+    """Return the ids of the matching changes, with one row per id.
+
+    By default, held and failed changes come first, then those in progress, then finished ones,
+    newest first.
+    """
+    order = {state: place for place, state in enumerate((*OPEN, *_FINISHED_STATES))}
+    found = sorted(picture.newest_changes.values(), key=lambda c: c["created_at"], reverse=True)
+    if sort == NAMES:
+        found.sort(key=lambda c: (c["name"], c["type"]))
+    elif sort != NEWEST:
+        found.sort(key=lambda c: min(order[c["state"]], len(OPEN)))
+    return [
+        c["id"]
+        for c in found
+        if not words
+        or matches(
+            words,
+            f"{c['name']} {c['type']} {c['state']} {c['before']} {c['after']}"
+            f" {c['reason']} {c['id']}",
+        )
+    ]
+
+
+def event_keys(picture: ViewModel, words: Sequence[str], _: str) -> list[Hashable]:
+    """Return the sequence numbers of the matching events, newest first."""
+    return [
+        event["seq"]
+        for event in reversed(picture.events)
+        if not words or matches(words, " ".join([event_label(event), *_event_texts(event)]))
+    ]
+
+
+def _event_texts(event: Mapping[str, object]) -> list[str]:
+    return [str(event.get(field, "")) for field in ("message", "lb", "id", "held")]
+
+
+KEYS: dict[str, Callable[[ViewModel, Sequence[str], str], list[Hashable]]] = {
+    "now": alert_keys,
+    "members": member_keys,
+    "changes": change_keys,
+    "events": event_keys,
+}

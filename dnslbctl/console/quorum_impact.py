@@ -1,0 +1,28 @@
+"""Describes how removing or demoting a member affects the quorum, using the console's form."""
+
+from __future__ import annotations
+
+from dnslbctl.client import Client
+from dnslbctl.console.forms.membership import PREVIOUS, demote_or_remove_form
+from dnslbctl.errors import Refused
+from dnslbctl.state.viewmodel import ViewModel
+
+
+def describe_quorum_impact(client: Client, command: str, id_: str, previous: str) -> list[str]:
+    """Return the lines to show before prompting for a removal or demotion.
+
+    Raises `Failed` if the daemon cannot be queried or the member does not exist.
+    """
+    picture = ViewModel()
+    picture.status = client.get("/status").value
+    picture.members = client.get("/members").value
+    member = next((member for member in picture.members if member["id"] == id_), None)
+    if member is None:
+        known = ", ".join(member["id"] for member in picture.members)
+        raise Refused(f"{id_} is not a member; the members are {known}")
+    form = demote_or_remove_form(member, command)
+    judged = form.evaluate({PREVIOUS: previous}, picture)
+    *effect, about_index = judged.so
+    lines = [*form.what, *effect, *([about_index] if previous != "0" else [])]
+    said = ["".join(text for text, _ in line) for line in lines]
+    return [*said, judged.forbids] if judged.forbids else said

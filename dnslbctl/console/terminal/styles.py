@@ -1,0 +1,145 @@
+"""Maps the console's semantic tones (ok, warn, bad...) to text styles.
+
+Symbols and words carry the meaning, and colour only supports it. The colours follow the Okabe-Ito
+palette, which is distinguishable with all common kinds of colour blindness.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from rich.style import Style
+from rich.text import Text
+
+from dnslbctl.text.output import Line
+
+
+@dataclass(frozen=True, slots=True)
+class Palette:
+    """The colours of one theme, each as `#rrggbb`."""
+
+    background: str
+    surface: str
+    panel: str
+    cursor: str
+    field: str
+    foreground: str
+    muted: str
+    """The colour of secondary text."""
+    quiet: str
+    """The colour of borders and disabled keys."""
+    blue: str
+    orange: str
+    vermilion: str
+    purple: str
+
+
+DARK = Palette(
+    background="#0f1318",
+    surface="#141a21",
+    panel="#1e2731",
+    cursor="#17344a",
+    field="#0f1318",
+    foreground="#d7dde4",
+    muted="#96a3b0",
+    quiet="#3d4a57",
+    blue="#56b4e9",
+    orange="#e69f00",
+    vermilion="#ff7043",
+    purple="#d78fb8",
+)
+LIGHT = Palette(
+    background="#f4f6f8",
+    surface="#ffffff",
+    panel="#e3e9ef",
+    cursor="#cfe5f7",
+    field="#edf1f5",
+    foreground="#1b232b",
+    muted="#5a6672",
+    quiet="#b3bec9",
+    blue="#0063a3",
+    orange="#855400",
+    vermilion="#b83200",
+    purple="#8c3a68",
+)
+
+
+def _coloured(palette: Palette) -> dict[str, str]:
+    return {
+        "": "",
+        "ok": palette.blue,
+        "warn": f"bold {palette.orange}",
+        "bad": f"bold {palette.vermilion}",
+        "held": f"bold {palette.purple}",
+        "dim": palette.muted,
+        "aside": palette.muted,
+        "bold": "bold",
+        "head": f"bold {palette.muted}",
+        "key": f"bold {palette.blue}",
+        "off": palette.quiet,
+    }
+
+
+_GREY = {
+    "": "",
+    "ok": "",
+    "warn": "bold",
+    "bad": "bold reverse",
+    "held": "bold underline",
+    "dim": "dim",
+    "aside": "dim",
+    "bold": "bold",
+    "head": "bold dim",
+    "key": "bold",
+    "off": "dim",
+}
+"""The style of each tone when colours are disabled."""
+
+
+TONES = frozenset(_coloured(DARK))
+
+
+class TextStyler:
+    """Styles text for the terminal's capabilities: colour or monochrome, Unicode or ASCII."""
+
+    def __init__(self, *, colour: bool, unicode: bool, light: bool = False) -> None:
+        self.colour = colour
+        self.unicode = unicode
+        # The mark at the end of text that is cut.
+        self.ellipsis = "…" if unicode else ">"
+        self.set_palette(LIGHT if light else DARK)
+
+    def set_palette(self, palette: Palette) -> None:
+        self.palette = palette
+        tones = _coloured(palette) if self.colour else _GREY
+        self._styles = {tone: Style.parse(text) for tone, text in tones.items()}
+
+    def cursor(self, *, has_focus: bool) -> Style:
+        """Return the style of the selected row."""
+        if not self.colour:
+            return Style(reverse=True) if has_focus else Style(underline=True)
+        return Style(bgcolor=self.palette.cursor, bold=has_focus or None)
+
+    def style(self, tone: str) -> Style:
+        return self._styles[tone]
+
+    def displayable(self, text: str) -> str:
+        """Return `text`, converted to ASCII if the terminal does not support Unicode."""
+        if self.unicode or text.isascii():
+            return text
+        return text.replace("→", "->").encode("ascii", "backslashreplace").decode()
+
+    def text(self, lines: Iterable[Line]) -> Text:
+        """Join lines of toned spans into one Rich text."""
+        text = Text()
+        for number, line in enumerate(lines):
+            if number:
+                text.append("\n")
+            for words, tone in line:
+                text.append(self.displayable(words), self._styles[tone])
+        return text
+
+    def label(self, tone: str) -> Style:
+        """Return a badge style that uses the tone's colour as the background."""
+        return self._styles[tone] + Style(reverse=True, bold=True)

@@ -1,0 +1,44 @@
+"""Defines the console's dark and light Textual themes. Text styles are in `styles`."""
+
+from __future__ import annotations
+
+from textual.theme import Theme
+
+from dnslbctl.console.terminal.styles import DARK, LIGHT, Palette
+
+PALETTES = {"dnslb-dark": DARK, "dnslb-light": LIGHT}
+
+
+def name_of(palette: Palette) -> str:
+    return next(name for name, one in PALETTES.items() if one is palette)
+
+
+def variables(palette: Palette) -> dict[str, str]:
+    """Return the custom CSS variables that app.tcss uses."""
+    return {
+        "muted": palette.muted,
+        "quiet": palette.quiet,
+        "field": palette.field,
+        "cursor-ground": palette.cursor,
+    }
+
+
+def themes() -> list[Theme]:
+    return [
+        Theme(
+            name,
+            primary=palette.blue,
+            secondary=palette.purple,
+            accent=palette.blue,
+            success=palette.blue,
+            warning=palette.orange,
+            error=palette.vermilion,
+            background=palette.background,
+            surface=palette.surface,
+            panel=palette.panel,
+            foreground=palette.foreground,
+            dark=palette is DARK,
+            variables=variables(palette),
+        )
+        for name, palette in PALETTES.items()
+    ]

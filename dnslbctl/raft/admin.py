@@ -1,0 +1,329 @@
+"""The `raftadmin` program, a drop-in replacement for Jille/raftadmin in existing scripts.
+
+Like that program, it waits until the port is open, logs each call and response to standard error,
+and exits with 0 even if the cluster refuses the command, because the response contains the error.
+It exits with 1 if there is no response, and with 2 on an unknown option. Release 0.1.0 printed the
+result to standard output in the format of `dnslbctl raft`, so it is still printed there too.
+"""
+
+from __future__ import annotations
+
+import errno
+import math
+import os
+import socket
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from dnslbctl import cli
+from dnslbctl.client import (
+    CHECK_MEMBERS,
+    IS_IT_RUNNING,
+    Client,
+    Deadline,
+    Denied,
+    Elsewhere,
+    Failed,
+    NoLeader,
+    Refused,
+    Unreached,
+)
+from dnslbctl.connection.session import COMMAND_TIMEOUT_S, CommandSession
+from dnslbctl.text import output, streams
+from dnslbctl.usage.raft_usage import (
+    COMMANDS,
+    MULTI,
+    RAFTADMIN,
+    RaftUsageError,
+    help_lines,
+    parse_raft_command,
+)
+
+PAUSE_S = 0.5
+_NO_LIMIT = "indefinitely (set -timeout to limit the wait)"
+_VALUE_FLAGS = ("ca", "crt", "health_check_service", "key", "timeout")
+_BOOLEAN_FLAGS = ("async", "json", "leader", "yes")
+# The boolean values that Go's flag package accepts.
+_TRUE = ("1", "t", "T", "true", "TRUE", "True")
+_FALSE = ("0", "f", "F", "false", "FALSE", "False")
+FUTURES = frozenset(
+    (
+        *("add_nonvoter", "add_voter", "apply_log", "barrier", "demote_voter"),
+        *("leadership_transfer", "leadership_transfer_to_server", "remove_server"),
+        *("shutdown", "snapshot", "verify_leader"),
+    )
+)
+"""Commands that the Go raftadmin runs in two steps: get an operation token, then await it."""
+_USAGE = """\
+Usage: raftadmin [options] <host:port> <command> <args...>
+
+Administer a dnslb Raft cluster. See also dnslbctl raft --help.
+
+Options:
+  -leader              send the command to the leader among multi:///HOST:PORT,HOST:PORT,...
+  -ca FILE             CA certificate for verifying members
+  -crt FILE            client certificate
+  -key FILE            private key of the client certificate
+  -timeout DURATION    limit the wait for a connection, and for the response
+  -async               print an operation token instead of waiting for the result
+  -json                print the result as JSON
+  -yes, -health_check_service NAME
+                       accepted for compatibility, and ignored
+
+Commands:"""
+
+
+class _HelpRequested(Exception):
+    """The command line has `-h` or `-help` among its options."""
+
+
+def run(words: Sequence[str]) -> int:
+    """Run `raftadmin` with the given arguments and return its exit code."""
+    try:
+        given, rest = _read_options([*words])
+        command, call = _read_call(given, rest)
+    except _HelpRequested:
+        commands = help_lines(RAFTADMIN)
+        sys.stderr.write("\n".join([_USAGE, *commands, ""]))
+        return 2
+    except RaftUsageError as error:
+        log(str(error))
+        return 1
+    except cli.UsageError as error:
+        log(str(error))
+        return 2
+    try:
+        _invoke(command, call)
+    except cli.UsageError as error:
+        log(str(error))
+        return 1
+    except Failed as error:
+        log(f"rpc error: {error}")
+        return 1
+    return 0
+
+
+def log(text: str) -> None:
+    """Write a message to standard error in the format of Go's `log` package."""
+    ending = "" if text.endswith("\n") else "\n"
+    sys.stderr.write(f"{time.strftime('%Y/%m/%d %H:%M:%S')} {text}{ending}")
+    sys.stderr.flush()
+
+
+# ------------------------------------------------------------------------------ the command line
+
+
+def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
+    """Split the arguments into options and the rest, as Go's flag package does.
+
+    Raises `cli.UsageError` for an unknown or malformed option, and `_HelpRequested`.
+    """
+    given: dict[str, str] = {}
+    while words and words[0].startswith("-"):
+        word = words.pop(0)
+        if word == "--":
+            break
+        option, equals, value = word.removeprefix("-").removeprefix("-").partition("=")
+        if option in ("h", "help"):
+            raise _HelpRequested
+        if option in _BOOLEAN_FLAGS:
+            if equals and value not in (*_TRUE, *_FALSE):
+                raise cli.UsageError(f"-{option}: expected true or false, not {value!r}")
+            given.pop(option, None)
+            if value not in _FALSE:
+                given[option] = ""
+        elif option not in _VALUE_FLAGS:
+            known = ", ".join(f"-{name}" for name in sorted((*_VALUE_FLAGS, *_BOOLEAN_FLAGS)))
+            raise cli.UsageError(f"unknown option {word!r}; expected one of {known}")
+        elif equals or words:
+            given[option] = value if equals else words.pop(0)
+        else:
+            raise cli.UsageError(f"-{option} requires a value")
+    return given, words
+
+
+def _read_call(given: dict[str, str], words: list[str]) -> tuple[str, cli.Invocation]:
+    """Translate a raftadmin command line to its command and the equivalent `dnslbctl` call."""
+    where, *rest = words or [""]
+    if rest:
+        rest[0] = to_snake(rest[0])
+    command, arguments = parse_raft_command(rest, RAFTADMIN)
+    previous = dict(zip(COMMANDS[command], arguments, strict=True)).get("previous_index", "0")
+    if not (previous.isascii() and previous.isdecimal()):
+        raise RaftUsageError(f"previous_index: expected a whole number, not {previous!r}")
+    # dnslb's members know the leader, so no gRPC health check service is needed to find it.
+    options = {
+        f"--{name}": value
+        for name, value in given.items()
+        if name not in ("leader", "health_check_service")
+    }
+    options["--yes"] = ""
+    if where.startswith(MULTI):
+        options["--leader"] = where
+    elif "leader" in given:
+        options["--leader"] = MULTI + where
+    else:
+        options["--address"] = where
+    call = cli.Invocation("raft", [command, *arguments], options)
+    cli.check_options(call)
+    return command, call
+
+
+def to_camel(word: str) -> str:
+    """Convert `add_voter`, `add-voter`, `add.voter` or `addVoter` to `AddVoter`."""
+    for separator in "-. ":
+        word = word.replace(separator, "_")
+    return "".join(part[:1].upper() + part[1:] for part in word.split("_"))
+
+
+def to_snake(word: str) -> str:
+    """Return the canonical snake_case name of a command, or `word` itself if it is unknown."""
+    return next((name for name in COMMANDS if to_camel(name) == to_camel(word)), word)
+
+
+# --------------------------------------------------------------------------------------- the call
+
+
+def _invoke(command: str, call: cli.Invocation) -> None:
+    """Send the command, and log the call and the response as the Go raftadmin does.
+
+    Raises `Failed` if there is no response, and `cli.UsageError` for a malformed address.
+    """
+    session, client = _connect(call)
+    arguments = call.arguments[1:]
+    request: dict[str, object] = {"command": command, "arguments": arguments}
+    if call.has("--async"):
+        request["async"] = True
+    wait_s = call.seconds("--timeout", COMMAND_TIMEOUT_S)
+    if session.json:
+        # With -json, skip the log lines that imitate the Go raftadmin. It has no such option, so no
+        # existing script expects them.
+        session.show(client.post("/raft", request, wait_s=wait_s).value["values"], list)
+        return
+    fields = zip(COMMANDS[command], arguments, strict=True)
+    log(
+        "Invoking "
+        f"{to_camel(command)}({to_protobuf_text([(n, _format_argument(n, v)) for n, v in fields])})"
+    )
+    in_two_steps = command in FUTURES and not call.has("--async")
+    if in_two_steps:
+        # The Go raftadmin starts an operation and then awaits it by token. It discards that token
+        # before it exits, so no script can use it. So log both steps with a made-up token, but send
+        # a single request; leadership then cannot change between the steps.
+        token = to_protobuf_text([("operation_token", quoted(os.urandom(20).hex()))])
+        log(f"Response: {token}")
+        log(f"Invoking Await({token})")
+    try:
+        reply = client.post("/raft", request, wait_s=wait_s).value
+    except (Denied, Elsewhere):
+        raise
+    except (Refused, NoLeader) as error:
+        if not in_two_steps:
+            raise
+        log(f"Response: {to_protobuf_text([('error', quoted(str(error)))])}")
+        return
+    log(f"Response: {to_protobuf_text(_response(command, reply['values']))}")
+    if not streams.stdout_is_stderr():
+        streams.print_lines(map(output.sanitize, reply["lines"]))
+
+
+def _connect(call: cli.Invocation) -> tuple[CommandSession, Client]:
+    """Wait until the member accepts connections or, given several, until one of them leads.
+
+    Waits indefinitely unless `-timeout` is given.
+    """
+    deadline = Deadline(call.seconds("--timeout", math.inf))
+    is_said = False
+    while True:
+        session = CommandSession(call, warns=False)
+        try:
+            client = session.client()
+            client.probe()
+        except (Unreached, NoLeader) as error:
+            if deadline.left_s < PAUSE_S or not _is_transient(error):
+                raise
+            if not is_said:
+                why = str(error).removesuffix(IS_IT_RUNNING).removesuffix(CHECK_MEMBERS)
+                limit = "until the timeout" if call.has("--timeout") else _NO_LIMIT
+                log("Waiting: " + why.rstrip("; \n") + f"; retrying {limit}")
+                is_said = True
+            time.sleep(PAUSE_S)
+        else:
+            return session, client
+
+
+def _is_transient(error: Failed) -> bool:
+    """Return whether a connection error may go away once the member has started.
+
+    A rejected certificate, for example, does not.
+    """
+    cause = error.__cause__
+    return (
+        cause is None
+        or isinstance(cause, (ConnectionRefusedError, TimeoutError, socket.gaierror))
+        or getattr(cause, "errno", None) in (errno.EHOSTUNREACH, errno.ENETUNREACH)
+    )
+
+
+# ------------------------------------------------------------------------- protobuf's text format
+
+
+def to_protobuf_text(fields: Sequence[tuple[str, Any]], indent: str = "") -> str:
+    """Render (name, value) pairs in protobuf text format, one field per line.
+
+    A value is an already formatted scalar, or a list of pairs for a nested message. Empty values
+    are omitted, as protobuf omits defaults such as the first value of an enum.
+    """
+    lines = []
+    for name, value in fields:
+        if isinstance(value, list):
+            lines.append(
+                f"{indent}{name}:  {{\n{to_protobuf_text(value, indent + '  ')}{indent}}}\n"
+            )
+        elif value:
+            lines.append(f"{indent}{name}:  {value}\n")
+    return "".join(lines)
+
+
+def quoted(text: str) -> str:
+    if not text:
+        return ""
+    for plain, escaped in (
+        ("\\", "\\\\"),
+        ('"', '\\"'),
+        ("\n", "\\n"),
+        ("\r", "\\r"),
+        ("\t", "\\t"),
+    ):
+        text = text.replace(plain, escaped)
+    return '"' + "".join(c if c.isprintable() else f"\\u{ord(c):04x}" for c in text) + '"'
+
+
+def _format_argument(name: str, argument: str) -> str:
+    return argument.lstrip("0") if name == "previous_index" else quoted(argument)
+
+
+def _response(command: str, values: Mapping[str, Any]) -> list[tuple[str, Any]]:
+    """Select the values of dnslb's response that the Go raftadmin's response also has."""
+    if "operation_token" in values:
+        return [("operation_token", quoted(values["operation_token"]))]
+    match command:
+        case "leader":
+            return [("address", quoted(values["address"]))]
+        case "last_contact":
+            return [("unix_nano", values["unix_nano"])]
+        case "state":
+            return [("state", values["state"].replace("FOLLOWER", ""))]
+        case "get_configuration":
+            return [("servers", _server(one)) for one in values["servers"]]
+        case "stats":
+            pairs = sorted((key, str(value)) for key, value in values.items())
+            return [("stats", [("key", quoted(key)), ("value", quoted(v))]) for key, v in pairs]
+    return [("index", values.get("index"))]
+
+
+def _server(server: Mapping[str, str]) -> list[tuple[str, str]]:
+    suffrage = "" if server["suffrage"] == "VOTER" else server["suffrage"]
+    return [("suffrage", suffrage), *((key, quoted(server[key])) for key in ("id", "address"))]

@@ -1,0 +1,72 @@
+"""One-line summaries of successful Raft membership commands, for users at a terminal."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from dnslbctl.client import Client, Deadline, Failed
+from dnslbctl.state.quorum import quorum, voters_of
+from dnslbctl.text.output import count
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+    Members = Mapping[str, messages.Member]
+
+CATCH_UP_S = 1.0
+"""How long to wait for the member list to show a change; a follower learns of it a bit later."""
+_POLL_S = 0.1
+MEMBERSHIP_COMMANDS = frozenset({"add_voter", "add_nonvoter", "demote_voter", "remove_server"})
+
+
+def fetch_members(client: Client) -> Members | None:
+    """Return the members by id, or None on an error, which must not fail the command itself."""
+    try:
+        return {member["id"]: member for member in client.get("/members").value}
+    except Failed:
+        return None
+
+
+def summarize_change(
+    client: Client, command: str, arguments: Sequence[str], before: Members | None
+) -> str:
+    """Describe a membership command that succeeded, with the resulting voters and quorum.
+
+    If the member list does not show the result in time, no numbers are given.
+    """
+    id_, deadline = arguments[0], Deadline(CATCH_UP_S)
+    while before and (after := fetch_members(client)):
+        if _shows_result(command, arguments, after.get(id_)):
+            voters = len(voters_of([*after.values()]))
+            change = _describe(before.get(id_), after.get(id_))
+            return f"{id_} {change} ({count(voters, 'voter')}, quorum {quorum(voters)})"
+        if deadline.left_s <= 0:
+            break
+        time.sleep(_POLL_S)
+    return f"{command} {id_} succeeded; see dnslbctl members"
+
+
+def _shows_result(command: str, arguments: Sequence[str], member: messages.Member | None) -> bool:
+    """Return whether the member's entry, or its absence, is what the command leads to."""
+    if member is None:
+        return command in ("remove_server", "demote_voter")
+    if command in ("add_voter", "add_nonvoter"):
+        # add_nonvoter never demotes a voter.
+        has_role = command == "add_nonvoter" or member["suffrage"] == "voter"
+        return has_role and member["address"] == arguments[1]
+    return command == "demote_voter" and member["suffrage"] != "voter"
+
+
+def _describe(old: messages.Member | None, new: messages.Member | None) -> str:
+    if new is None:
+        return "was removed from the cluster" if old else "is not a member; nothing changed"
+    role = "a voter" if new["suffrage"] == "voter" else "a non-voter"
+    if old is None:
+        return f"was added as {role}"
+    if old["suffrage"] != new["suffrage"]:
+        return f"was {'demoted' if old['suffrage'] == 'voter' else 'promoted'} to {role}"
+    if old["address"] != new["address"]:
+        return f"was moved to {new['address']}"
+    return f"is already {role}; nothing changed"

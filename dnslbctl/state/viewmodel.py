@@ -1,0 +1,446 @@
+"""The console's copy of the daemon's state, built from snapshots and deltas. No I/O.
+
+After each event it equals the daemon's state at that moment. The cost of an update is proportional
+to what changed, not to the number of endpoints.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from operator import attrgetter, itemgetter
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from dnslb.api.codec import from_time
+from dnslb.api.legacy_text import about
+from dnslb.api.text import endpoint_name
+from dnslbctl.state.endpoint_filters import urgency_rank
+from dnslbctl.state.quorum import failure_tolerance, voters_of
+from dnslbctl.text.display_terms import OVERRIDE_LABELS
+from dnslbctl.text.failover_times import failover_times_s
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from dnslb.api import messages
+
+EVENTS_MAX = 2000
+OPEN = ("held", "failed", "applying", "pending", "applied")
+"""The states of changes that are not finished, most urgent first."""
+Key = tuple[str, str]
+"""The key of an endpoint: its load balancer's name and its `EndpointRow.id`."""
+_PARTS = frozenset({"status", "agents", "members", "changes", "orders", "events", "rows"})
+_STATES = ("down", "unknown", "degraded", "healthy")
+
+
+class EndpointRow(NamedTuple):
+    """The state of one endpoint, with the fields of `messages.WATCH_ROW`."""
+
+    endpoint: str
+    address: str
+    state: messages.Vote
+    counts_as: str
+    published: bool
+    since: str
+    votes: str
+    override: messages.EndpointOverride | None
+    priority: int
+    flaps: int
+    reason: str
+    site: str | None = None
+    history_from: int = 0
+    history: str = "?"
+    settles_at: str | None = None
+
+    @property
+    def id(self) -> str:
+        """The endpoint's unique id within its load balancer, which commands also accept."""
+        if f"://{self.address}:" in self.endpoint or f"://[{self.address}]:" in self.endpoint:
+            return self.endpoint
+        return f"{self.endpoint}={self.address}"
+
+    def recent_history(self, minute: int, count: int) -> str:
+        """Return the endpoint's health during the `count` minutes up to `minute`, as one character
+        per minute in the format of `Endpoint.history`.
+        """
+        return _levels(self.history_from, self.history, minute, count)
+
+    @property
+    def urgency(self) -> int:
+        """The endpoint's sort rank; see `urgency_rank`."""
+        return urgency_rank(
+            self.state,
+            self.counts_as,
+            self.priority,
+            is_published=self.published,
+            is_overridden=self.override is not None,
+            has_down_vote="d" in self.votes,
+            is_settled=self.settles_at is None,
+        )
+
+    def search_text(self, lb: str) -> str:
+        """Return the lowercase text that the console's filter is matched against."""
+        order = "" if self.override is None else OVERRIDE_LABELS[self.override["kind"]]
+        where = "in-dns" if self.published else "not-in-dns"
+        site = f"site:{self.site}" if self.site else ""
+        text = f"{lb} {self.endpoint} {self.address} {site} {self.state} {order} {where}"
+        return f"{text} {self.reason}".casefold()
+
+
+class BalancerModel:
+    """One load balancer and its endpoint rows, with cached sort order, counts and history."""
+
+    __slots__ = (
+        *("_counts", "_health", "_order", "_texts", "_urgency"),
+        *("head", "name", "places", "rows", "sharing"),
+    )
+
+    def __init__(
+        self, name: str, head: messages.WatchLoadBalancer, rows: list[EndpointRow]
+    ) -> None:
+        self.name = name
+        self.head = head
+        self.rows = rows
+        self.places: dict[Key, int] = {(name, row.id): i for i, row in enumerate(rows)}
+        # The number of endpoints of each address.
+        self.sharing = Counter([row.address for row in rows])
+        self._order: list[Key] | None = None
+        self._counts: Counter[str] | None = None
+        self._urgency: tuple[bool, int, int, float, str] | None = None
+        self._health: tuple[int, list[float | None]] = (0, [])
+        self._texts: list[str] = []
+
+    def update_head(self, head: messages.WatchLoadBalancer) -> None:
+        """Update the load balancer's own fields, keeping its rows."""
+        self.head = head
+        self._urgency = None
+
+    def update_row(self, index: int, row: EndpointRow) -> None:
+        """Replace the row at `index` with a newer state of the same endpoint."""
+        if 0 <= index < len(self.rows):
+            before, self.rows[index] = self.rows[index], row
+            self._health = (0, [])
+            if self._texts:
+                self._texts[index] = row.search_text(self.name)
+            if (before.counts_as, before.flaps) != (row.counts_as, row.flaps):
+                self._counts = self._urgency = None
+            if before.urgency != row.urgency:
+                self._order = self._urgency = None
+
+    @property
+    def ordered(self) -> list[Key]:
+        """The keys of all rows, most urgent first."""
+        if self._order is None:
+            rows = self.rows
+            keys = [*self.places]
+            indexes = sorted(range(len(keys)), key=lambda i: (rows[i].urgency, rows[i].priority))
+            self._order = [keys[i] for i in indexes]
+        return self._order
+
+    def filter_keys(self, keys: Iterable[Key], words: Iterable[str]) -> list[Key]:
+        """Return the keys whose row's search text contains all of `words`."""
+        if not self._texts:
+            self._texts = [row.search_text(self.name) for row in self.rows]
+        texts, places = self._texts, self.places
+        found = [*keys]
+        for word in words:
+            found = [key for key in found if word in texts[places[key]]]
+        return found
+
+    @property
+    def urgency(self) -> tuple[bool, int, int, float, str]:
+        """The sort key that puts the most urgent load balancer first."""
+        if self._urgency is None:
+            first = min([row.urgency for row in self.rows], default=9)
+            state = self.head["state"]
+            known = _STATES.index(state) if state in _STATES else 0
+            living = self.up_count / max(len(self.rows), 1)
+            self._urgency = (self.head["frozen"] is None, known, first, living, self.name)
+        return self._urgency
+
+    @property
+    def counts(self) -> Counter[str]:
+        """The number of endpoints in each state, as given by `EndpointRow.counts_as`.
+
+        The extra key "flapping" counts the endpoints that failed again soon after recovering.
+        """
+        if self._counts is None:
+            self._counts = Counter([row.counts_as for row in self.rows])
+            self._counts["flapping"] = sum([row.flaps > 0 for row in self.rows])
+        return self._counts
+
+    @property
+    def up_count(self) -> int:
+        return self.counts["living"]
+
+    def health(self, minute: int, count: int) -> list[float | None]:
+        """Return the fraction of endpoints that were up in each of the last `count` minutes.
+
+        The last one is `minute`. A minute in which no endpoint's state was known gives None.
+        """
+        if self._health[0] != minute or len(self._health[1]) != count:
+            # Group identical histories: among thousands of endpoints, most have the same one.
+            alike = Counter([(row.history_from, row.history) for row in self.rows])
+            found = [(_levels(*told, minute, count), number) for told, number in alike.items()]
+            self._health = minute, [_share_up(found, i) for i in range(count)]
+        return self._health[1]
+
+
+class ViewModel:
+    """The console's copy of the daemon's whole state.
+
+    It is empty until the first snapshot arrives, so check `known` before reading anything else.
+    """
+
+    def __init__(self) -> None:
+        self.known = False
+        self.tells_history = False
+        """Whether the daemon sends health history; older releases do not."""
+        self.at = ""
+        self.status: messages.Status
+        self.agents: list[messages.Agent] = []
+        self.members: list[messages.Member] = []
+        self.changes: list[messages.Change] = []
+        self.orders: list[messages.StandingOrder] = []
+        self.lbs: dict[str, BalancerModel] = {}
+        self.events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
+        self.newest_changes: dict[str, messages.Change] = {}
+        """The newest change for each id; a repeated change reuses its id."""
+        self.foretold: dict[bytes, messages.Preview] = {}
+        """The daemon's cached previews of commands; see `console.forms.preview`."""
+        self._open: dict[str, list[messages.Change]] = {}
+        self._sorted: list[BalancerModel] = []
+        self._counts: Counter[str] | None = None
+        self._to_row: Callable[[list[Any]], EndpointRow] = EndpointRow._make
+        self._interned_strings: dict[str, str] = {}
+
+    # ------------------------------------------------------------------------------------ events
+
+    def apply(self, event: dict[str, Any]) -> frozenset[str]:
+        """Apply one event of the watch stream, and return the names of the parts that changed.
+
+        The parts are "status", "agents", "members", "changes", "orders", "events", "rows", and
+        "names" (the set of load balancers or endpoints changed). A malformed event raises KeyError
+        or a similar error.
+        """
+        if "row" in event:
+            self._to_row = _row_decoder(event["row"])
+            self.tells_history = "history" in event["row"]
+            self._drop_unrelated_events(event["events"])
+        self.at = event["at"]
+        for part in ("status", "agents", "members", "changes", "orders"):
+            if part in event:
+                setattr(self, part, event[part])
+        last = self.events[-1]["seq"] if self.events else 0
+        self.events.extend(one for one in event.get("events", ()) if one["seq"] > last)
+        if "changes" in event:
+            oldest_first = sorted(self.changes, key=itemgetter("created_at"))
+            self.newest_changes = {change["id"]: change for change in oldest_first}
+            self._open = {}
+            for change in self.changes:
+                if change["state"] in OPEN:
+                    self._open.setdefault(change["name"], []).append(change)
+        changed = _PARTS & event.keys()
+        if not event.keys().isdisjoint(("lbs", "gone", "rows")):
+            self._counts = None
+        if "lbs" in event or "gone" in event:
+            changed |= {"rows"}
+            if self._update_balancers(event):
+                changed |= {"names"}
+        for name, rows in event.get("rows", {}).items():
+            if (balancer := self.lbs.get(name)) is not None:
+                for index, values in rows.items():
+                    balancer.update_row(int(index), self._row(values))
+        if "status" in event:
+            self._complete_attention()
+        self.known = True
+        return changed
+
+    def _complete_attention(self) -> None:
+        """Add the `about` field to alerts from older daemons, which do not send it."""
+        for row in self.status["attention"]:
+            if "about" not in row:
+                said = row["kind"], row["subject"], row["sentence"], row["next"]
+                row["about"] = about(*said, self.lbs)
+
+    def _drop_unrelated_events(self, newest: list[dict[str, Any]]) -> None:
+        """Discard the stored events unless they overlap with those in a new snapshot.
+
+        Without an overlap the daemon has probably restarted, and numbers its events from the start.
+        """
+        ours = {event["seq"]: event for event in self.events}
+        if not any(ours.get(event["seq"]) == event for event in newest):
+            self.events.clear()
+
+    def _update_balancers(self, event: dict[str, Any]) -> bool:
+        """Apply an event's load balancers; return whether they or their endpoint lists changed."""
+        heads: dict[str, messages.WatchLoadBalancer] = event.get("lbs", {})
+        gone = [*event.get("gone", ())]
+        if "row" in event:
+            gone += [name for name in self.lbs if name not in heads]
+        others = False
+        for name, head in heads.items():
+            rows = head.pop("rows", None)
+            known = self.lbs.get(name)
+            if known is not None:
+                known.update_head(head)
+            if rows is not None and not (known and self._update_rows(known, rows)):
+                self.lbs[name] = BalancerModel(name, head, [self._row(values) for values in rows])
+                others = True
+        for name in gone:
+            others |= self.lbs.pop(name, None) is not None
+        if others:
+            self._sorted = [*self.lbs.values()]
+        return others
+
+    def _update_rows(self, known: BalancerModel, rows: list[list[Any]]) -> bool:
+        """Update a load balancer's rows in place; return False if its endpoints are different.
+
+        This keeps the caches when the daemon sends a full snapshot in which most rows are
+        unchanged.
+        """
+        if len(rows) != len(known.rows):
+            return False
+        found = [*map(self._to_row, rows)]
+        pairs = [*zip(known.rows, found, strict=True)]
+        if any(a.endpoint != b.endpoint or a.address != b.address for a, b in pairs):
+            return False
+        for index, (before, row) in enumerate(pairs):
+            if before != row:
+                known.update_row(index, self._intern_strings(row))
+        return True
+
+    def _row(self, values: list[Any]) -> EndpointRow:
+        return self._intern_strings(self._to_row(values))
+
+    def _intern_strings(self, row: EndpointRow) -> EndpointRow:
+        """Return the row with its strings interned, since thousands of rows share a few values."""
+        word = self._interned_strings.setdefault
+        if len(self._interned_strings) > 50_000:
+            self._interned_strings.clear()
+        return row._replace(
+            state=word(row.state, row.state),  # type: ignore[arg-type]
+            counts_as=word(row.counts_as, row.counts_as),
+            votes=word(row.votes, row.votes),
+            reason=word(row.reason, row.reason),
+            history=word(row.history, row.history),
+        )
+
+    # ------------------------------------------------------------------------------------ looking
+
+    def counts(self) -> Counter[str]:
+        """Return the sum of `BalancerModel.counts` over all load balancers."""
+        if self._counts is None:
+            self._counts = Counter()
+            for balancer in self.lbs.values():
+                self._counts.update(balancer.counts)
+        return self._counts
+
+    def open_changes(self, name: str) -> list[messages.Change]:
+        """Return the unfinished changes of one name."""
+        return self._open.get(name, [])
+
+    def recent_failover_times_s(self, name: str | None = None) -> list[float]:
+        """Return the latest failover times of this name or of all, the newest last."""
+        return failover_times_s(one for one in self.changes if name in (None, one["name"]))
+
+    def dns_state(self, lb: str, row: EndpointRow) -> str:
+        """Return whether the endpoint's address is in DNS, in words."""
+        if self.lbs[lb].head["published"] is None:
+            return "DNS state unknown"
+        if row.published:
+            return "in DNS"
+        is_standby = row.counts_as == "living" and row.address not in self.lbs[lb].head["desired"]
+        return "standby, not in DNS" if is_standby and row.priority else "not in DNS"
+
+    def held_change(self, id_: str) -> messages.Change | None:
+        return next((c for c in self.changes if c["id"] == id_ and c["state"] == "held"), None)
+
+    def held_changes_of_alert(self, row: messages.Attention) -> list[messages.Change]:
+        """Return the held changes that an alert asks the operator to approve or drop."""
+        ids = row["about"].get("held", ())
+        return [c for c in self.changes if c["state"] == "held" and c["id"] in ids]
+
+    def find(self, key: Key) -> EndpointRow | None:
+        """Return the endpoint with this key, or None if it does not exist."""
+        if (balancer := self.lbs.get(key[0])) is None:
+            return None
+        place = balancer.places.get(key)
+        return None if place is None else balancer.rows[place]
+
+    def display_name(self, key: Key) -> str:
+        """Return an endpoint's name for the operator, or its id if it no longer exists."""
+        if (row := self.find(key)) is None:
+            return key[1]
+        is_shared = self.lbs[key[0]].sharing[row.address] > 1
+        return endpoint_name(row.address, row.endpoint if is_shared else "", row.site)
+
+    def at_address(self, address: str) -> Key | None:
+        """Return the key of the most urgent endpoint that has this address, if any."""
+        for balancer in self.balancers():
+            for key in balancer.ordered:
+                if balancer.rows[balancer.places[key]].address == address:
+                    return key
+        return None
+
+    def balancers(self, by_name: bool = False) -> list[BalancerModel]:
+        """Return all load balancers, sorted by urgency or by name."""
+        # The list is kept between calls, because re-sorting a nearly sorted list is very cheap.
+        if by_name:
+            self._sorted.sort(key=attrgetter("name"))
+        else:
+            self._sorted.sort(key=attrgetter("urgency"))
+        return self._sorted
+
+    def now_s(self, later_s: float = 0.0) -> float:
+        """Return the daemon's wall clock `later_s` seconds after the newest event."""
+        return from_time(self.at) + later_s if self.at else later_s
+
+    def voters(self) -> list[messages.Member]:
+        return voters_of(self.members)
+
+    def failure_tolerance(self, reached: int) -> int:
+        """Return how many more voters may fail, given that `reached` voters are up."""
+        return failure_tolerance(len(self.voters()), reached, self.status)
+
+
+def _levels(first: int, history: str, minute: int, count: int) -> str:
+    """Return the part of a health history that covers the `count` minutes up to `minute`.
+
+    `history` has one character per minute, starting at the minute `first`. Its last character
+    applies to all later minutes too, and earlier minutes are "?".
+    """
+    before = minute - count + 1 - first
+    known = "?" * -before + history[max(before, 0) :]
+    return known.ljust(count, history[-1])[:count]
+
+
+def _share_up(found: list[tuple[str, int]], place: int) -> float | None:
+    """Return the fraction of endpoints that were up during a given minute, or None if unknown.
+
+    A health history has one character per minute, and `place` is the index of the minute. `found`
+    pairs each distinct history with the number of endpoints that have it.
+    """
+    known = [(levels[place], number) for levels, number in found if levels[place] != "?"]
+    if not known:
+        return None
+    # An endpoint counts as half up in the minute in which it fails, so the failure shows at once.
+    up = sum([number if level > "5" else number / 2 for level, number in known if level >= "5"])
+    return up / sum([number for _, number in known])
+
+
+def _row_decoder(names: list[str]) -> Callable[[list[Any]], EndpointRow]:
+    """Return a function that converts a list of values with these field names to an `EndpointRow`.
+
+    The daemon may send additional fields, in any order. Older daemons omit the newest fields.
+    """
+    known = tuple(
+        name
+        for name in EndpointRow._fields
+        if name in names or name not in EndpointRow._field_defaults
+    )
+    if tuple(names[: len(known)]) == known:
+        if len(names) == len(EndpointRow._fields):
+            return EndpointRow._make
+        return lambda values: EndpointRow(*values[: len(known)])
+    pick = itemgetter(*(names.index(name) for name in known))
+    return lambda values: EndpointRow(*pick(values))
