@@ -1,0 +1,1 @@
+"""Declares the settings, and loads them from flags, environment variables and files."""

@@ -1,0 +1,1 @@
+"""Serves the state of the daemon to operators and programs, and accepts their commands."""

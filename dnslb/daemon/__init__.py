@@ -1,0 +1,1 @@
+"""The running instance: creates the components, connects them and runs the controller."""

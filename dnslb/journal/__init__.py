@@ -1,0 +1,1 @@
+"""Records the controller's inputs and decisions, and reads them for history queries and replay."""

@@ -1,0 +1,1 @@
+"""Runs the commands: sends their requests and prints the results."""

@@ -1,0 +1,1 @@
+"""Finds the daemon, connects to it and retries commands."""

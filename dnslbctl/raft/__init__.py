@@ -1,0 +1,1 @@
+"""``dnslbctl raft``, which accepts raftadmin's commands."""

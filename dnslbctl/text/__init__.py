@@ -1,0 +1,1 @@
+"""Formats values, tables and styled text, and writes them to the terminal."""

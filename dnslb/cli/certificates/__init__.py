@@ -1,0 +1,1 @@
+"""``dnslb pki``: creates and renews the certificates for mutual TLS."""

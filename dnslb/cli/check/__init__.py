@@ -1,0 +1,1 @@
+"""``dnslb check``: tests a configuration, its endpoints and its providers."""

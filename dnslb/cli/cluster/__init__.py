@@ -1,0 +1,1 @@
+"""``dnslb cluster``: generates the files for a Raft cluster."""

@@ -1,0 +1,1 @@
+"""What all commands share: arguments, help, completion and access to a daemon or provider."""

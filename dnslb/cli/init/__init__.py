@@ -1,0 +1,1 @@
+"""``dnslb init``: surveys existing names and servers, and generates a configuration."""

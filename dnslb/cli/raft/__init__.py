@@ -1,0 +1,1 @@
+"""``dnslb raft``: recovers or restores a cluster while its members are stopped."""

@@ -1,0 +1,1 @@
+"""Reads targets files, in the format of Prometheus file-based service discovery."""

@@ -1,0 +1,1 @@
+"""Reads the Go program's configuration files."""

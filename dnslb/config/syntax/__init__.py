@@ -1,0 +1,1 @@
+"""Parses command lines, files and single values, without knowing what the settings mean."""

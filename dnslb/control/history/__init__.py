@@ -1,0 +1,1 @@
+"""Serves history queries from the journals of all members."""

@@ -1,0 +1,1 @@
+"""Serves Prometheus metrics and the liveness and readiness probes."""

@@ -1,0 +1,1 @@
+"""Collects the alerts that arise outside the controller, and logs all alerts."""

@@ -1,0 +1,1 @@
+"""Runs operators' commands, and waits for their effect on DNS."""

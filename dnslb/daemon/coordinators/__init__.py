@@ -1,0 +1,1 @@
+"""Adapts each election mode (single instance, Kubernetes, Raft) to one interface."""

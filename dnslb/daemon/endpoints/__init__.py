@@ -1,0 +1,1 @@
+"""Discovers endpoints, and publishes the list of monitors for the agents."""

@@ -1,0 +1,1 @@
+"""Sends the instance's activity to the log, the event log and the metrics."""

@@ -1,0 +1,1 @@
+"""Executes the controller's provider calls, and checks the lease before each write."""

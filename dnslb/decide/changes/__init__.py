@@ -1,0 +1,1 @@
+"""Compares the selected addresses with DNS, and decides which differences are written now."""

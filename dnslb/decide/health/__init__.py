@@ -1,0 +1,1 @@
+"""Turns the agents' reports into a health state for each monitor and address."""

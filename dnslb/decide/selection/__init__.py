@@ -1,0 +1,1 @@
+"""Selects the addresses that each load balancer should publish."""

@@ -1,0 +1,1 @@
+"""Presents the controller's decisions as sentences, alerts and views. It decides nothing."""

@@ -1,0 +1,1 @@
+"""Leader election with a Kubernetes Lease, and state storage in a ConfigMap."""

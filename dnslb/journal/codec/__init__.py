@@ -1,0 +1,1 @@
+"""The format of journal lines. Journals of all earlier releases must stay readable."""

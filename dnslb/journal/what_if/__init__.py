@@ -1,0 +1,1 @@
+"""Simulates another configuration or an outage, starting from a recorded state."""

@@ -1,0 +1,1 @@
+"""Load balancers, their endpoints and policies, and the monitors that they need."""

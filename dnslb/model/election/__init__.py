@@ -1,0 +1,1 @@
+"""Leases, cluster membership and the messages of a provider handover."""

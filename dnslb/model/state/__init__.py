@@ -1,0 +1,1 @@
+"""The settings that decisions depend on, and the state that is stored."""

@@ -1,0 +1,1 @@
+"""The status snapshot, and what is derived from it."""

@@ -1,0 +1,1 @@
+"""The agents' reports, and the health states and statistics derived from them."""

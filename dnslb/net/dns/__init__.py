@@ -1,0 +1,1 @@
+"""DNS messages, a client for name servers, and a resolver."""

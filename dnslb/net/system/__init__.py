@@ -1,0 +1,1 @@
+"""Operating system services: systemd, logging, files, subprocesses and resource limits."""

@@ -1,0 +1,1 @@
+"""The provider that reads and writes records through the operator's command."""

@@ -1,0 +1,1 @@
+"""What the providers for hosted services with atomic batches share."""

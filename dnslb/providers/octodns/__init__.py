@@ -1,0 +1,1 @@
+"""The provider that runs an octoDNS provider in a worker process."""

@@ -1,0 +1,1 @@
+"""The provider that edits zone files and reloads the name server."""

@@ -1,0 +1,1 @@
+"""The built-in agent, which schedules and runs health checks."""

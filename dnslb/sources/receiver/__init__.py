@@ -1,0 +1,1 @@
+"""Receives reports from standalone agents over HTTPS."""

@@ -1,0 +1,1 @@
+"""The forms that collect and confirm a command."""

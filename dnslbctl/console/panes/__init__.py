@@ -1,0 +1,1 @@
+"""The content and size of the panes and the header."""

@@ -1,0 +1,1 @@
+"""Colours, styles, and the output to the terminal."""

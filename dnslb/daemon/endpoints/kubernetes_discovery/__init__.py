@@ -1,0 +1,1 @@
+"""Lists and watches the Kubernetes objects of ``k8s://`` sources."""

@@ -1,0 +1,1 @@
+"""Bootstraps a cluster, and adds and removes its members."""

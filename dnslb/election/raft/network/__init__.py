@@ -1,0 +1,1 @@
+"""The connections between members, and their wire format."""

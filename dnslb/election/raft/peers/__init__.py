@@ -1,0 +1,1 @@
+"""What members exchange besides Raft messages: commands, queries, reports and alerts."""

@@ -1,0 +1,1 @@
+"""One-off probes that find out what a server is, or why its check fails."""
