@@ -378,6 +378,17 @@ def test_first_round_is_rate_limited_per_server() -> None:
     assert world.is_complete()
 
 
+def test_added_monitors_do_not_wait_for_those_that_were_already_checked() -> None:
+    names = [f"n{n}.example.org" for n in range(105)]
+    pages = [Monitor("http", "192.0.2.1", 80, "/", 640.0, host_header=name) for name in names]
+    world = World(monitor_list(*pages[:100]), good)
+    world.run_until(20.0)
+    world.schedule.set_monitors(monitor_list(*pages), world.now)
+    assert not world.is_complete()
+    world.run_until(21.1)
+    assert world.is_complete()
+
+
 def test_concurrency_has_a_limit_and_waiting_is_counted() -> None:
     monitors = [tcp(n, timeout_s=2.0) for n in range(1, 11)]
     world = World(monitor_list(*monitors), silent, concurrency=3)
