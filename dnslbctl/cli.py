@@ -10,6 +10,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+from dnslb.api.text import join_words
+
 PROGRAM = "dnslbctl"
 FOREVER = "forever"
 _UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -446,7 +448,7 @@ def _validate_arguments(verb: CommandSpec, arguments: list[str], given: dict[str
             )
         for part in split_commas(given.get(option.name, "")) if option.choices else ():
             if part not in option.choices:
-                known = f"{', '.join(option.choices[:-1])} or {option.choices[-1]}"
+                known = join_words(option.choices, "or")
                 raise UsageError(
                     f"{option.name}: invalid value {part!r}; expected {known}", verb.name
                 )

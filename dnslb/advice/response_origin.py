@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from dnslb.api.text import plural
 from dnslb.model.balancers.auto_checks import is_options_check, is_page_check
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import OriginNote
@@ -101,7 +102,7 @@ def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNo
             groups.setdefault(key, {})[one.monitor] = None
     for (note, status, _), monitors in groups.items():
         first, *rest = dict.fromkeys(map(checked_url, monitors))
-        urls = f"{first} (and {len(rest)} other URL{'s' * (len(rest) > 1)})" if rest else first
+        urls = f"{first} (and {plural(len(rest), 'other URL')})" if rest else first
         related = [one for key, some in groups.items() if key[0] == note for one in some]
         related = [one for one in related if one in monitors or is_options_check(one)]
         yield note, f"{describe_origin(note, urls, status)}; {origin_advice(note, related, status)}"

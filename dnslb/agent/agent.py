@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 import trio
 
 from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
+from dnslb.api.text import plural
 from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
@@ -50,10 +51,6 @@ class _UpstreamVotes(NamedTuple):
 
     The legacy report format cannot express this.
     """
-
-
-def _count_checks(count: int) -> str:
-    return f"{count} health check{'' if count == 1 else 's'}"
 
 
 class UpstreamSession:
@@ -94,7 +91,7 @@ class UpstreamSession:
         if self.announced is None:
             return None
         told = "reporting on" if self.posts else "no report sent yet for"
-        return f"{self.name}: {told} {_count_checks(len(self.announced.monitors))}"
+        return f"{self.name}: {told} {plural(len(self.announced.monitors), 'health check')}"
 
     async def sync(self) -> bool:
         """Fetch the monitor list and return whether it changed. Raises `UpstreamError`."""
@@ -124,7 +121,8 @@ class UpstreamSession:
             announced = replace(announced, monitors=self.announced.monitors)
         self.announced = announced
         form = "" if announced.rich else " (in the Go healthd's format)"
-        log.info("received %s from %s%s", _count_checks(len(announced.monitors)), self.name, form)
+        checks = plural(len(announced.monitors), "health check")
+        log.info("received %s from %s%s", checks, self.name, form)
         for problem in announced.problems[:PROBLEMS_NAMED_MAX]:
             log.warning("%s: %s", self.name, problem)
         if (more := len(announced.problems) - PROBLEMS_NAMED_MAX) > 0:

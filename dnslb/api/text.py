@@ -26,14 +26,19 @@ def without_joiners(text: str) -> str:
     return text if text.isascii() else text.translate(_WITHOUT)
 
 
-def join_limited(values: Sequence[str], most: int = 6) -> str:
+def join_words(words: Sequence[str], conjunction: str = "and") -> str:
+    """Join words as in prose: ``a``, ``a and b`` or ``a, b and c``."""
+    return f" {conjunction} ".join(filter(None, (", ".join(words[:-1]), *words[-1:])))
+
+
+def join_limited(values: Sequence[str], most: int = 6, *, keep_dots: bool = False) -> str:
     """Join up to ``most`` values with commas, and summarize the rest as "and N more".
 
     A single remaining value is listed too, since that is as short as "and 1 more". A CNAME target
-    loses its trailing dot, which would read as the end of a sentence.
+    loses its trailing dot, which would read as the end of a sentence, unless ``keep_dots``.
     """
     most += len(values) == most + 1
-    shown = ", ".join([value.removesuffix(".") for value in values[:most]])
+    shown = ", ".join([value if keep_dots else value.removesuffix(".") for value in values[:most]])
     if len(values) <= most:
         return shown if values else "nothing"
     return f"{shown} and {len(values) - most} more"
@@ -44,5 +49,9 @@ def is_or_are(things: Sized) -> str:
     return "is" if len(things) == 1 else "are"
 
 
-def plural(count: int, noun: str) -> str:
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+def plural(count: int, noun: str, nouns: str = "", *, grouped: bool = False) -> str:
+    """Format a count with its noun in the right form, such as `1 endpoint` or `3 endpoints`.
+
+    ``nouns`` is the plural if it is irregular. ``grouped`` adds thousands separators.
+    """
+    return f"{count:{',' if grouped else ''}} {noun if count == 1 else nouns or noun + 's'}"

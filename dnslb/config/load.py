@@ -28,7 +28,7 @@ from dnslb.config.providers import (
     with_providers,
 )
 from dnslb.config.syntax.errors import Problem, ProblemCollector
-from dnslb.config.syntax.flag_types import Address, is_host_name, is_loopback
+from dnslb.config.syntax.flag_types import Address, is_host_name
 from dnslb.config.syntax.raw_and_parsed_values import SettingValues
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.tables.guard_table import read_guard
@@ -40,6 +40,7 @@ from dnslb.config.tables.table_keys import DEFAULT_KEYS, read_keys
 from dnslb.config.validation import validate_settings
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.net.local_address import is_loopback
 from dnslb.net.system.file_io_timeouts import call_with_timeout
 
 SYSTEM_SOCKETS = Path("/run/dnslb")

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import join_limited, plural
 from dnslb.compat.address_override_encoding import decode_subject
 from dnslb.control.serializers import VoteLookup
 from dnslb.errors import InvalidValue
@@ -25,6 +27,8 @@ from dnslb.model.views.drain_safety import DrainRemainder, classify_remainder
 from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
 
 SHOWN_MAX = 5
+_count = partial(plural, grouped=True)
+_join = partial(join_limited, most=SHOWN_MAX, keep_dots=True)
 _ADDRESSES_MAX = 6
 _HELD_ID = re.compile("[0-9a-f]{8}")
 _ENDPOINT_COMMANDS = ("drain", "force-up", "force-down", "clear")
@@ -223,7 +227,7 @@ class PreviewBuilder:
         """
         left = [e.endpoint.priority for e in one.view.endpoints if e.endpoint.address in one.remain]
         if left and min(left) > min(e.endpoint.priority for e in one.endpoints):
-            takes_over = _pluralize(left.count(min(left)), "endpoint")
+            takes_over = _count(left.count(min(left)), "endpoint")
             self._warn(f"priority {min(left)} takes over with {takes_over}")
 
     def _warn_unapproved_failback(self, one: TargetedEndpoints) -> None:
@@ -245,7 +249,7 @@ class PreviewBuilder:
         best = min(e.priority for e in left)
         added = sorted({e.address for e in left if e.priority == best})
         verb = "is" if len(added) == 1 else "are"
-        self._warn(f"{_abbreviate_list(added)} {verb} published instead, without failback approval")
+        self._warn(f"{_join(added)} {verb} published instead, without failback approval")
 
     def _force_up(self, one: TargetedEndpoints) -> None:
         row = one.endpoints[0]
@@ -329,9 +333,7 @@ class PreviewBuilder:
         known = {place for one in self._matches for place in one.orders}
         gone = [place for place in range(len(self._orders)) if place not in known]
         if gone:
-            self._warn(
-                f"skipping {_pluralize(len(gone), 'endpoint')} no longer in the configuration"
-            )
+            self._warn(f"skipping {_count(len(gone), 'endpoint')} no longer in the configuration")
         self._preview["left_out"] = sorted({*self._preview["left_out"], *gone})
         if len(self._preview["left_out"]) == len(self._orders):
             self._preview["forbids"] = (
@@ -355,13 +357,10 @@ class PreviewBuilder:
     def _force_several(self, one: TargetedEndpoints, kind: str) -> None:
         if kind == "force-up":
             dead = sum(row.verdict.state != "up" for row in one.endpoints)
-            self._add_effect(
-                f"{_pluralize(len(one.endpoints), 'endpoint')} forced into DNS", one.name
-            )
+            self._add_effect(f"{_count(len(one.endpoints), 'endpoint')} forced into DNS", one.name)
             if dead:
                 self._warn(
-                    f"clients will be sent to {_pluralize(dead, 'endpoint')} not known to be "
-                    "healthy"
+                    f"clients will be sent to {_count(dead, 'endpoint')} not known to be healthy"
                 )
             self._preview["confirm"] |= dead > 0
         else:
@@ -410,21 +409,19 @@ class PreviewBuilder:
     # ------------------------------------------------------------------------------- whole sites
 
     def _drain_site(self) -> None:
-        endpoints = _pluralize(sum(len(one.endpoints) for one in self._matches), "endpoint")
-        names = _pluralize(len(self._matches), "name")
+        endpoints = _count(sum(len(one.endpoints) for one in self._matches), "endpoint")
+        names = _count(len(self._matches), "name")
         self._add_effect(
             f"withdraws {endpoints} from {names}; endpoints added to the site later are drained too"
         )
         if alone := [one.name for one in self._matches if one.living and not one.remain]:
             self._warn(
-                f"the site stays in DNS for {_abbreviate_list(alone)}: there is no healthy "
+                f"the site stays in DNS for {_join(alone)}: there is no healthy "
                 "endpoint outside this site"
             )
         few = [one.name for one in self._matches if 0 < len(one.remain) < one.view.min_published]
         if few:
-            self._warn(
-                f"{_abbreviate_list(few)} would have fewer healthy addresses than min-published"
-            )
+            self._warn(f"{_join(few)} would have fewer healthy addresses than min-published")
             self._preview["insist"] = [0]
         self._preview["confirm"] = True
 
@@ -462,7 +459,7 @@ class PreviewBuilder:
             self._approve(held)
             if gone:
                 self._add_effect(
-                    f"{_pluralize(len(gone), 'change')} skipped: no longer held, or replaced "
+                    f"{_count(len(gone), 'change')} skipped: no longer held, or replaced "
                     "by another change"
                 )
 
@@ -481,7 +478,7 @@ class PreviewBuilder:
         gone = sum(len({*c["before"]} - {*c["after"]}) for c in held)
         come = sum(len({*c["after"]} - {*c["before"]}) for c in held)
         self._add_effect(
-            f"applied immediately: {_pluralize(gone, 'address', 'es')} withdrawn, {come} added"
+            f"applied immediately: {_count(gone, 'address', 'addresses')} withdrawn, {come} added"
         )
         empty = [change for change in held if not change["after"]]
         for change in empty[:3]:
@@ -489,7 +486,7 @@ class PreviewBuilder:
             record = f"{change['name']} {change['type']}"
             self._warn(f"deletes the record {record} with {addresses}")
         if len(empty) > 3:
-            self._warn(f"and deletes {_pluralize(len(empty) - 3, 'more record')}")
+            self._warn(f"and deletes {_count(len(empty) - 3, 'more record')}")
         if gone:
             self._warn("approving overrides the safety check that held this withdrawal")
         self._add_effect("the approval covers exactly these addresses and expires in ten minutes")
@@ -516,12 +513,3 @@ def _format_healthy_change(one: TargetedEndpoints) -> str:
     before, after = len(one.living), len(one.remain)
     change = f"stay at {after}" if before == after else f"drop from {before} to {after}"
     return f"healthy endpoints {change}"
-
-
-def _pluralize(number: int, noun: str, plural: str = "s") -> str:
-    return f"{number:,} {noun}{'' if number == 1 else plural}"
-
-
-def _abbreviate_list(names: Sequence[str]) -> str:
-    more = len(names) - SHOWN_MAX
-    return f"{', '.join(names[:SHOWN_MAX])} and {more} more" if more > 1 else ", ".join(names)

@@ -1,9 +1,17 @@
-"""Checks whether an IP address belongs to this host."""
+"""Checks whether an address belongs to this host."""
 
 from __future__ import annotations
 
 import ipaddress
 import socket
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether ``host`` is a loopback address or "localhost", without resolving it."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host.rstrip(".") == "localhost"
 
 
 def is_local_address(address: str) -> bool:

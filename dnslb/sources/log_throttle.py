@@ -1,12 +1,9 @@
-"""Helpers that keep logs short by suppressing repeated warnings and truncating lists."""
+"""Keeps logs short by suppressing repeated warnings."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 SAID_AGAIN_S = 3600.0
 SAID_MAX = 1000
-NAMED_MAX = 5
 
 
 class RepeatFilter:
@@ -25,9 +22,3 @@ class RepeatFilter:
             return False
         self._logged_at_mono[key] = at_mono
         return True
-
-
-def join_truncated(names: Sequence[str]) -> str:
-    """Join the first few names with commas, followed by "and N more" if several are left."""
-    more = len(names) - NAMED_MAX
-    return f"{', '.join(names[:NAMED_MAX])} and {more} more" if more > 1 else ", ".join(names)

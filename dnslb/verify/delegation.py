@@ -5,7 +5,6 @@ No query leaves this machine unless the zone has a name server that is not on lo
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
@@ -25,6 +24,7 @@ from dnslb.net.dns.wire import (
     decode_name,
     encode_name,
 )
+from dnslb.net.local_address import is_loopback
 from dnslb.ports import Alerts, PublishedRecords
 from dnslb.verify.dns_query import (
     DnsQueryClient,
@@ -120,7 +120,7 @@ class DelegationChecker:
 
     async def _check_zone(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:
         try:
-            servers = [s for s in await self._find(zone) if not _is_loopback(s.address)]
+            servers = [s for s in await self._find(zone) if not is_loopback(s.address)]
             referral = await self._referral(zone) if servers else None
             if referral is None:
                 return
@@ -239,7 +239,3 @@ def _records_at(name: str, response: DnsResponse) -> Iterator[ParsedRRset]:
     """Return the response's records for ``name`` from both the answer and authority sections."""
     owner = encode_name(name)
     return (rrs for rrs in (*response.answer, *response.authority) if rrs.owner == owner)
-
-
-def _is_loopback(address: str) -> bool:
-    return ipaddress.ip_address(address).is_loopback

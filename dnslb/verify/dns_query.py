@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 import dns.rcode
 import trio
 
+from dnslb.api.text import join_limited
 from dnslb.net.clock import mono_s, wall_s
 from dnslb.net.dns.client import query_tcp, query_udp
 from dnslb.net.dns.wire import (
@@ -58,9 +59,8 @@ class Records:
             return f"returns a CNAME to {self.alias}"
         if not self.values:
             return "returns no records"
-        values, more = sorted(self.values), len(self.values) - _SHOWN_MAX
-        shown = ", ".join(values[:_SHOWN_MAX] if more > 1 else values)
-        return f"returns {shown}{f' and {more} more' if more > 1 else ''} (TTL {self.ttl})"
+        shown = join_limited(sorted(self.values), _SHOWN_MAX, keep_dots=True)
+        return f"returns {shown} (TTL {self.ttl})"
 
 
 @dataclass(frozen=True, slots=True)

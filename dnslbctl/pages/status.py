@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import not_serving
+from dnslb.api.text import join_words
 from dnslbctl.pages.alerts import (
     alerts_page,
     describe_held,
@@ -196,8 +197,7 @@ def describe_failed_addresses(dead: messages.DeadInDns, age: str, *, brief: bool
     named = [one["name"] for one in dead["of"][:NAMES_TOLD_MAX]]
     if more := dead["names"] - len(named):
         named.append(count(more, "more name"))
-    names = " and ".join((", ".join(named[:-1]), named[-1]) if len(named) > 1 else named)
-    where = f"{'in DNS for' if dead['observed'] else 'still published for'} {names}"
+    where = f"{'in DNS for' if dead['observed'] else 'still published for'} {join_words(named)}"
     if dead["addresses"] == 1:
         address = record_value(dead["of"][0]["addresses"][0])
         return f"{address} has been down for {age} but is {where}"

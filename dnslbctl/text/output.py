@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from dnslb.api.codec import from_time
-from dnslb.api.text import JOINERS
+from dnslb.api.text import JOINERS, plural
 
 Span = tuple[str, str]
 """A piece of text and its tone, which is a semantic style name such as "bad" or "dim"."""
@@ -173,9 +173,9 @@ def clock(when: str | None, at: str = "") -> str:
     return f"{time}Z" if day == at[:10] else f"{day} {time}Z"
 
 
-def count(number: int, noun: str, plural: str = "") -> str:
-    """Format a number with its noun in the right form, such as `1 endpoint` or `3 endpoints`."""
-    return f"{number:,} {noun if number == 1 else plural or noun + 's'}"
+def count(number: int, noun: str, nouns: str = "") -> str:
+    """Format a number with thousands separators and its noun, such as `1,200 endpoints`."""
+    return plural(number, noun, nouns, grouped=True)
 
 
 def addresses(values: Sequence[str] | None, shown_max: int | None = None) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import partial
 
+from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_pages import ADOPT
 from dnslb.cli.framework.options import ALL, FROM_OWNER
@@ -19,7 +20,6 @@ from dnslb.cli.zones.markers import (
     adopt_marker,
     apply_to_zones,
     describe_marker,
-    format_zone_count,
     format_zone_list,
     parse_zone_name,
     read_configured_markers,
@@ -99,12 +99,12 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
     foreign = survey.with_owner(lambda owner: owner != config.owner_id)
     if not foreign:
         survey.require_complete()
-        print(f"No zone belongs to another owner id ({format_zone_count(survey.held)} checked).")
+        print(f"No zone belongs to another owner id ({plural(len(survey.held), 'zone')} checked).")
         return 0
     owners = sorted({held.owner_id for held in foreign.values()})
     for owner in owners:
         zones = survey.with_owner(owner.__eq__)
-        print(f"Owner id {owner!r} holds {format_zone_count(zones)}: {format_zone_list(zones)}.")
+        print(f"Owner id {owner!r} holds {plural(len(zones), 'zone')}: {format_zone_list(zones)}.")
     print(
         "First stop all instances with that owner id. Otherwise, with some providers, they may "
         "write to each zone once more."
@@ -117,7 +117,7 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
     theirs = survey.with_owner(typed.__eq__)
     done = apply_to_zones(config, theirs, adopt_marker)
     print(
-        f"Adopted {done} of {format_zone_count(theirs)} from {typed!r}; the new owner id is "
+        f"Adopted {done} of {plural(len(theirs), 'zone')} from {typed!r}; the new owner id is "
         f"{config.owner_id!r}."
     )
     if left := len(foreign) - len(theirs):

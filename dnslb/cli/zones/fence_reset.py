@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import partial
 
+from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_pages import FENCE_RESET
 from dnslb.cli.framework.options import ALL, YES
@@ -18,7 +19,6 @@ from dnslb.cli.zones.markers import (
     WORK_S_MAX,
     apply_to_zones,
     describe_marker,
-    format_zone_count,
     format_zone_list,
     parse_zone_name,
     read_configured_markers,
@@ -74,18 +74,18 @@ def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
     survey = read_configured_markers(config)
     if foreign := survey.with_owner(lambda owner: owner != config.owner_id):
         print(
-            f"Skipping {format_zone_count(foreign)} with another owner id: "
+            f"Skipping {plural(len(foreign), 'zone')} with another owner id: "
             f"{format_zone_list(foreign)}."
         )
     ours = survey.with_owner(lambda owner: owner == config.owner_id)
     if not ours:
         survey.require_complete()
         print(
-            f"No zone has a marker with your owner id ({format_zone_count(survey.held)} "
+            f"No zone has a marker with your owner id ({plural(len(survey.held), 'zone')} "
             "checked): there is nothing to reset."
         )
         return 0
-    print(f"Found {format_zone_count(ours)} with our ownership marker: {format_zone_list(ours)}.")
+    print(f"Found {plural(len(ours), 'zone')} with our ownership marker: {format_zone_list(ours)}.")
     print(AFTER_RESET.format("a zone is"))
     if not wanted[YES]:
         typed = prompt_operator(
@@ -96,7 +96,7 @@ def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
                 f"not confirmed: you typed {typed!r} instead of {len(ours)}; nothing was changed"
             )
     done = apply_to_zones(config, ours, remove_marker)
-    print(f"Removed the ownership marker from {done} of {format_zone_count(ours)}.")
+    print(f"Removed the ownership marker from {done} of {plural(len(ours), 'zone')}.")
     return int(bool(survey.troubles) or done < len(ours))
 
 

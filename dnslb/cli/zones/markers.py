@@ -11,6 +11,7 @@ import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 
+from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments
 from dnslb.cli.framework.options import ALL
 from dnslb.cli.framework.provider_access import provider_configs, with_provider
@@ -184,14 +185,10 @@ def _limit_s(many: Collection[str]) -> float:
     return S_MAX + ZONE_S_MAX * len(many)
 
 
-def format_zone_count(zones: Collection[str]) -> str:
-    return f"{len(zones)} zone{'' if len(zones) == 1 else 's'}"
-
-
 def format_zone_list(zones: Collection[str]) -> str:
     shown = sorted(zones)[:_SHOWN_MAX]
     more = len(zones) - len(shown)
-    return ", ".join(shown) + (f" and {more} more zone{'s' * (more > 1)}" if more else "")
+    return ", ".join(shown) + (f" and {plural(more, 'more zone')}" if more else "")
 
 
 WORK_S_MAX = 60.0

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Generic, NamedTuple, TypeVar, cast, overload
 from urllib.parse import urlsplit
 
+from dnslb.api.text import join_words
 from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_found
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import (
@@ -136,9 +137,7 @@ def choice(*words: str) -> ValueKind[str]:
             raise ValueError
         return text
 
-    return ValueKind(
-        "|".join(words), f"{', '.join(words[:-1])} or {words[-1]}", read, choices=words
-    )
+    return ValueKind("|".join(words), join_words(words, "or"), read, choices=words)
 
 
 def integer(low: int, high: int, unit: str = "") -> ValueKind[int]:
@@ -268,7 +267,6 @@ def _listen_host(text: str) -> str:
 
 
 HOST_HEADER: ValueKind[str] = ValueKind("HOST", "a host name, or host name:port", _host_header)
-IP_ADDRESS: ValueKind[str] = ValueKind("ADDRESS", "an IPv4 or IPv6 address", _ip_address)
 HOST: ValueKind[str] = ValueKind("HOST", "an IP address or a host name", _host)
 LISTEN_HOST: ValueKind[str] = replace(HOST, read=_listen_host)
 
@@ -280,14 +278,6 @@ def is_host_name(host: str) -> bool:
     except ValueError:
         return True
     return False
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether ``host`` is a loopback address or "localhost", without resolving it."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host.rstrip(".") == "localhost"
 
 
 def host_port(default_port: int | None = None) -> ValueKind[Address]:

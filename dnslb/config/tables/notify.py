@@ -12,7 +12,7 @@ from functools import partial
 from urllib.parse import urlsplit
 
 from dnslb.config.syntax.errors import ProblemCollector, describe_found
-from dnslb.config.syntax.flag_types import URL, is_loopback
+from dnslb.config.syntax.flag_types import URL
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret, world_readable_warning
 from dnslb.config.tables.http_options import (
@@ -26,6 +26,7 @@ from dnslb.config.tables.http_options import (
 from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
 from dnslb.errors import InvalidValue
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.net.local_address import is_loopback
 from dnslb.net.system.file_io_timeouts import call_with_timeout
 
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64

@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import plural
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.status.alerts.wording import SINGLE_NAME_KINDS
 from dnslb.decide.status.explanations import join_limited
@@ -199,7 +200,7 @@ def _describe_site(before: Published, status: Status, answer: RespondToCommand) 
             open_.setdefault(why, []).append(name)
     for (is_of_site, verb), count in sorted(counts.items(), reverse=True):
         where = "" if is_of_site else " outside this site"
-        yield f"{count} address{'' if count == 1 else 'es'}{where} {verb} DNS"
+        yield f"{plural(count, 'address', 'addresses')}{where} {verb} DNS"
     if not (counts or open_):
         yield "no DNS change was needed"
     for why, names in open_.items():

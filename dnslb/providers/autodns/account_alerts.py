@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 import trio
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import plural
 from dnslb.errors import ProviderError, ProviderTemporary
 from dnslb.model.views.status import AlertFacts, Severity
 from dnslb.net.clock import Clock
@@ -51,7 +52,7 @@ class PasswordExpiry:
         if days <= 0:
             return "the AutoDNS password has expired: AutoDNS may reject all DNS updates"
         whole = int(days)
-        when = "in less than a day" if not whole else f"in {whole} day{'s' if whole > 1 else ''}"
+        when = "in less than a day" if not whole else f"in {plural(whole, 'day')}"
         return (
             f"the AutoDNS password expires {when}; after that, AutoDNS will reject all DNS updates"
         )

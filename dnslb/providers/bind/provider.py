@@ -17,6 +17,7 @@ from typing import NoReturn
 import dns.rcode
 import trio
 
+from dnslb.api.text import plural
 from dnslb.errors import (
     FenceLost,
     OutcomeUnknown,
@@ -311,7 +312,7 @@ class Rfc2136Provider:
         marked = self._fence is not None
         async with self._link.guard_server_switch():
             await check_permission(self._link, zone, sorted(names), marked=marked)
-        what = "the records of " + ("1 name" if len(names) == 1 else f"{len(names)} names")
+        what = f"the records of {plural(len(names), 'name')}"
         what += " and the ownership marker" if marked else ""
         return f"the server allows {self._link.server.key_description} to update {what}"
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping
-from ipaddress import ip_address
 from typing import Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 import httpx
@@ -25,6 +24,7 @@ from dnslb.errors import (
 from dnslb.net.clock import Clock
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import proxy_for
+from dnslb.net.local_address import is_loopback
 from dnslb.net.tls import TlsFiles, client_context, tls_cause
 from dnslb.providers.common.call_budget import CallBudget
 from dnslb.providers.common.http_dump import Dump, HttpDumpFormatter, escape_unprintable
@@ -52,18 +52,12 @@ def validate_api_url(setting: str, text: str, example: str) -> str:
             f"{setting}: the URL must not contain credentials; put them in the provider's "
             "credential settings"
         )
-    if url.scheme == "http" and not _is_loopback(url.host):
+    # "localhost." does not bypass a proxy, so the credentials could leave this host.
+    if url.scheme == "http" and (not is_loopback(url.host) or url.host.endswith(".")):
         raise ConfigError(
             f"{setting}: use https; credentials would be sent to {url.host} unencrypted"
         )
     return str(url).rstrip("/")
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 async def send_request(

@@ -14,6 +14,7 @@ from functools import partial
 
 import trio
 
+from dnslb.api.text import join_limited
 from dnslb.errors import ProviderError
 from dnslb.model.dns.rate_limit import RateLimit
 from dnslb.model.dns.readiness import Blocker
@@ -144,7 +145,7 @@ class Route53Api(HostedZones):
     ) -> None:
         zone_id = (await self.hosted_zone(zone)).id
         keys = list(dict.fromkeys(f"{one.name} {one.rtype}" for one in (*deleted, *created)))
-        shown = f"{', '.join(keys[:4])} and {len(keys) - 4} more" if keys[5:] else ", ".join(keys)
+        shown = join_limited(keys, 4)
         resource = f"on hostedzone/{zone_id} for {shown}, with the actions CREATE and DELETE"
         advice = iam_advice("ChangeResourceRecordSets", resource)
         changes = [*(("DELETE", one) for one in deleted), *(("CREATE", one) for one in created)]

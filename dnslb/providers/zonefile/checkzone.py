@@ -21,6 +21,7 @@ from typing import NamedTuple
 import trio
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import plural
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.dns.readiness import Caveat
 from dnslb.model.views.status import Severity
@@ -496,11 +497,7 @@ class BrokenFileMonitor:
 
     def _alert_for(self, zone: str, path: Path, errors: list[ZoneError]) -> _AlertText:
         first = min(errors, key=lambda error: error.depends_on_settings)
-        more = (
-            f" (and {len(errors) - 1} more error{'s' if len(errors) > 2 else ''})"
-            if len(errors) > 1
-            else ""
-        )
+        more = f" (and {plural(len(errors) - 1, 'more error')})" if len(errors) > 1 else ""
         sentence = (
             f"name servers cannot load {path}: {first}{more}; they will stop serving the whole "
             "zone at their next restart, if not sooner"

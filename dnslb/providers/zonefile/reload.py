@@ -13,6 +13,7 @@ from pathlib import Path
 import trio
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import plural
 from dnslb.errors import ConfigError
 from dnslb.net.backoff import Backoff
 from dnslb.net.system.subprocesses import run_command
@@ -294,4 +295,4 @@ def _is_gone(file: Path) -> bool:
 
 def _listed(zones: list[str]) -> str:
     more = len(zones) - 1
-    return zones[0] if not more else f"{zones[0]} and {more} more zone{'s' if more > 1 else ''}"
+    return zones[0] if not more else f"{zones[0]} and {plural(more, 'more zone')}"

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from dnslb.api.text import join_limited
 from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
@@ -31,7 +32,7 @@ from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, TlsListener, server_context
 from dnslb.net.watchable import wait_first
 from dnslb.ports import Alerts, Deliver, Watched
-from dnslb.sources.log_throttle import RepeatFilter, join_truncated
+from dnslb.sources.log_throttle import RepeatFilter
 from dnslb.sources.receiver.codec import (
     ANEW,
     BODY_BYTES_MAX,
@@ -499,7 +500,7 @@ class HealthdReceiver:
                 "on %d health checks: %s",
                 posts.agent,
                 len(wire.left_out),
-                join_truncated(wire.left_out),
+                join_limited(wire.left_out, 5, keep_dots=True),
             )
         return Response(body=wire.legacy_body)
 
