@@ -15,7 +15,8 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from dnslb.election.raft.consensus.core import Effects, RaftMember, RaftSettings
+from dnslb.election.raft.consensus.context import RaftSettings
+from dnslb.election.raft.consensus.core import Effects, RaftMember
 from dnslb.election.raft.consensus.lease import DRIFT, LAN, RaftTimings
 from dnslb.election.raft.consensus.log import (
     AcceptedRun,

@@ -225,7 +225,7 @@ class RaftElector:
             successor = await self._start_transfer(targets, term)
         except BaseException:
             if self._is_leader_in(term):
-                member.freeze_proposals(None)
+                member.transfer.freeze_reason = None
             if lease is not None:
                 self._workers.resume(lease.token)
             raise
@@ -256,7 +256,7 @@ class RaftElector:
                     "This member lost the leadership before it could transfer it; `dnslbctl "
                     "status` shows the current leader."
                 )
-            member.freeze_proposals("A leadership transfer is in progress; try again.")
+            member.transfer.freeze_reason = "A leadership transfer is in progress; try again."
             now = self._clock.now().mono
             tried = targets[:1] if now < began_mono + PREFERRED_S else targets
             ready = (one for one in tried if member.match_of(one) == member.journal.last)

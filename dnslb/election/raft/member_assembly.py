@@ -15,7 +15,8 @@ from pathlib import Path
 import trio
 
 from dnslb.election.interfaces import DaemonServices
-from dnslb.election.raft.consensus.core import RaftMember, RaftSettings, bootstrap_cluster
+from dnslb.election.raft.consensus.context import RaftSettings
+from dnslb.election.raft.consensus.core import RaftMember, bootstrap_cluster
 from dnslb.election.raft.consensus.lease import PROFILES
 from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftLog
 from dnslb.election.raft.elector import RaftElector

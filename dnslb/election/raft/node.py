@@ -14,11 +14,7 @@ from itertools import accumulate
 
 import trio
 
-from dnslb.election.raft.consensus.core import (
-    Effects,
-    ProposalResult,
-    RaftMember,
-)
+from dnslb.election.raft.consensus.core import Effects, RaftMember
 from dnslb.election.raft.consensus.log import (
     AcceptedRun,
     RaftConfiguration,
@@ -31,6 +27,7 @@ from dnslb.election.raft.consensus.messages import (
     RunIdChallengeMessage,
     RunIdRenewedMessage,
 )
+from dnslb.election.raft.consensus.proposals import ProposalResult
 from dnslb.election.raft.network.handshake import (
     RENEWAL_S,
     RUNS_SINCE,
@@ -158,13 +155,13 @@ class RaftNode:
         while True:
             while not self._is_snapshot_due:
                 await self._snapshot_wanted.park()
-            draft = self.member.draft_snapshot()
+            draft = self.member.compaction.draft()
             state = await trio.to_thread.run_sync(draft.encode, abandon_on_cancel=True)
             self._execute_effects(self.member.compact(draft, state, self._now()))
 
     @property
     def _is_snapshot_due(self) -> bool:
-        return self.member.settings.compacts_in_background and self.member.is_snapshot_due
+        return self.member.settings.compacts_in_background and self.member.compaction.is_due()
 
     def _schedule_tick(self) -> None:
         due, latest = self.member.deadline() + TICK_DELAY_S, self._last.mono + IDLE_S_MAX
@@ -280,7 +277,7 @@ class RaftNode:
         # Check the size and queue limits before batching this proposal. If it were rejected later,
         # all other proposals in the same batch would fail too.
         queued = sum(len(one.commands) for one in self._proposals)
-        self.member.check_proposal_limits(commands, queued=queued)
+        self.member.proposals.check_limits(commands, queued=queued)
         proposal = _Proposal(commands)
         self._proposals.append(proposal)
         self._proposals_ready.set()

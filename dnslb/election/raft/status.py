@@ -210,7 +210,7 @@ class PeerLiveness:
         if member.role == "leader":
             if name == member.id:
                 return PeerContact(None, ours, 0, True)
-            match, heard_at = member.match_of(name), member.heard_at(name)
+            match, heard_at = member.match_of(name), member.replication.heard_at(name)
             heard_s, reached = self._contact(heard_at, name)
             # Until a member responds, a new leader knows nothing about its log.
             lag = None if heard_at is None else max(0, ours - match)
@@ -220,7 +220,7 @@ class PeerLiveness:
         if name == member.id:
             return PeerContact(None, ours, max(0, last - told.match) if told else None, True)
         if name == member.leader:
-            heard_s, reached = self._contact(member.last_contact_at, name)
+            heard_s, reached = self._contact(member.elections.last_contact_at, name)
             return PeerContact(heard_s, reached=reached)
         if told is None:
             return PeerContact(reached=self._is_heard(name, now))
@@ -605,7 +605,7 @@ class ClusterStatus:
             rows[UNSTEADY, me.id] = alert_text.unstable_lease_alert(
                 me.id, lease_s, is_wan=self._is_wan
             )
-        self._terms.append(member.unplanned_term)
+        self._terms.append(member.elections.unplanned_term)
         if (terms := len({*self._terms})) > TERMS_MAX:
             rows[UNSTEADY, me.id] = alert_text.frequent_elections_alert(
                 terms, TERMS_S, is_wan=self._is_wan
@@ -744,7 +744,7 @@ class ClusterStatus:
             _, failure = self._refusals.get(
                 one.id, (0.0, ConnectionFailure("reason unknown", False))
             )
-            heard_at = member.heard_at(one.id) if member.role == "leader" else now
+            heard_at = member.replication.heard_at(one.id) if member.role == "leader" else now
             since = max(
                 self._leader_since, self._member_since[one.id] if heard_at is None else heard_at
             )

@@ -10,7 +10,8 @@ from dataclasses import dataclass, field
 import trio
 import trio.testing
 
-from dnslb.election.raft.consensus.core import RaftMember, RaftSettings, bootstrap_cluster
+from dnslb.election.raft.consensus.context import RaftSettings
+from dnslb.election.raft.consensus.core import RaftMember, bootstrap_cluster
 from dnslb.election.raft.consensus.lease import LAN
 from dnslb.election.raft.consensus.log import RaftLog, RaftServer, RaftStorage
 from dnslb.election.raft.node import RaftNode

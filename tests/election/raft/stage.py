@@ -8,7 +8,8 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import TypeVar
 
-from dnslb.election.raft.consensus.core import Effects, ProposalResult, RaftMember, RaftSettings
+from dnslb.election.raft.consensus.context import RaftSettings
+from dnslb.election.raft.consensus.core import Effects, RaftMember
 from dnslb.election.raft.consensus.lease import LAN
 from dnslb.election.raft.consensus.log import (
     RaftConfiguration,
@@ -27,6 +28,7 @@ from dnslb.election.raft.consensus.messages import (
     RequestVote,
     RequestVoteReply,
 )
+from dnslb.election.raft.consensus.proposals import ProposalResult
 from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore
 
@@ -118,7 +120,7 @@ class Stage:
         return self.took(self.member.tick(self.now))
 
     def propose(self, data: bytes) -> int:
-        ticket, effects = self.member.propose(data, self.now)
+        [ticket], effects = self.member.propose_all([regular_command(data, 1)], self.now)
         self.took(effects)
         return ticket
 

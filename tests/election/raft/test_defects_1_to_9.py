@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from dnslb.election.raft.consensus.core import RaftSettings
+from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.lease import LAN, WAN, promise_s
 from dnslb.election.raft.consensus.log import ConfigurationChange, RaftEntry, configuration_command
 from dnslb.election.raft.consensus.messages import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.election.raft.consensus.core import PENDING_MAX, RaftSettings
+from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.lease import LAN, promise_s
 from dnslb.election.raft.consensus.log import (
     COMMAND_BYTES_MAX,
@@ -20,6 +20,7 @@ from dnslb.election.raft.consensus.messages import (
     RequestVoteReply,
     TimeoutNow,
 )
+from dnslb.election.raft.consensus.proposals import PENDING_MAX
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.stage import Stage, configuration, filled, member
 
@@ -138,7 +139,7 @@ def test_no_lease_before_the_first_entry_of_the_term_is_applied() -> None:
 def test_stepping_down_with_a_frozen_log_ends_the_lease() -> None:
     stage = leading()
     stage.answer("b")
-    stage.member.freeze_proposals("A transfer is under way.")
+    stage.member.transfer.freeze_reason = "A transfer is under way."
     stage.took(stage.member.step_down(stage.now))
     assert stage.member.lease() is None
     assert (stage.role(), stage.member.leader) == ("follower", None)
@@ -242,10 +243,10 @@ def test_1_5_lease_release_does_not_apply_to_a_later_election() -> None:
 
 def test_frozen_log_refuses_proposals_until_it_is_unfrozen() -> None:
     stage = leading()
-    stage.member.freeze_proposals("A transfer is under way.")
+    stage.member.transfer.freeze_reason = "A transfer is under way."
     with pytest.raises(CommandRefused, match="A transfer is under way"):
         stage.propose(b"x")
-    stage.member.freeze_proposals(None)
+    stage.member.transfer.freeze_reason = None
     stage.propose(b"x")
 
 
@@ -302,15 +303,15 @@ def test_heartbeat_round_confirms_leadership_without_a_disk_write() -> None:
 
 def test_member_reports_the_leader_and_the_last_contact_time() -> None:
     stage = Stage("abc")
-    assert (stage.member.leader, stage.member.last_contact_at) == (None, None)
+    assert (stage.member.leader, stage.member.elections.last_contact_at) == (None, None)
     stage.connect("b")
     stage.mono += 1
     stage.call("b", 1, 2, 0)
-    assert (stage.member.leader, stage.member.last_contact_at) == ("b", stage.mono)
+    assert (stage.member.leader, stage.member.elections.last_contact_at) == ("b", stage.mono)
     led = leading()
-    assert led.member.heard_at("b") is None
+    assert led.member.replication.heard_at("b") is None
     led.answer("b")
-    assert (led.member.heard_at("b"), led.member.match_of("b")) == (led.mono, 3)
+    assert (led.member.replication.heard_at("b"), led.member.match_of("b")) == (led.mono, 3)
 
 
 def test_opaque_command_is_logged_but_not_applied_to_the_state_machine() -> None:
@@ -351,7 +352,7 @@ def test_batched_proposals_are_refused_all_or_nothing() -> None:
         )
     with pytest.raises(CommandRefused, match="1024 commands are already pending"):
         stage.member.propose_all([opaque_command(b"x")] * (PENDING_MAX + 1), stage.now)
-    assert (stage.member.journal.last, stage.member.pending) == (last, 0)
+    assert (stage.member.journal.last, len(stage.member.proposals.pending)) == (last, 0)
 
 
 def test_deadlines_are_heartbeats_for_a_leader_and_elections_for_others() -> None:

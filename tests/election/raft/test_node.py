@@ -9,9 +9,10 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.consensus.core import PENDING_MAX, bootstrap_cluster
+from dnslb.election.raft.consensus.core import bootstrap_cluster
 from dnslb.election.raft.consensus.lease import LAN
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX, RaftLog, RaftServer
+from dnslb.election.raft.consensus.proposals import PENDING_MAX
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.memory_store import MemoryStore
@@ -74,12 +75,12 @@ async def test_concurrent_proposals_are_refused_individually(autojump_clock: Clo
             nursery.start_soon(propose, b"good")
             nursery.start_soon(propose, bytes(COMMAND_BYTES_MAX))
         assert list(refused) == [bytes(COMMAND_BYTES_MAX)]
-        leader.member.freeze_proposals("Not now.")
+        leader.member.transfer.freeze_reason = "Not now."
         async with trio.open_nursery() as nursery:
             for data in (b"x", b"y"):
                 nursery.start_soon(propose, data)
         assert (refused[b"x"], refused[b"y"]) == ("Not now.", "Not now.")
-        leader.member.freeze_proposals(None)
+        leader.member.transfer.freeze_reason = None
         # Enough wait for everybody's patience: the next one is told at once.
         async with trio.open_nursery() as nursery:
             for number in range(PENDING_MAX + 1):

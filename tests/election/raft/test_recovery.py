@@ -10,7 +10,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.consensus.core import RaftMember, RaftSettings
+from dnslb.election.raft.consensus.context import RaftSettings
+from dnslb.election.raft.consensus.core import RaftMember
 from dnslb.election.raft.consensus.lease import LAN
 from dnslb.election.raft.consensus.log import (
     FIRST_ENTRY,

@@ -7,6 +7,8 @@ lists the defects and workarounds.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Protocol
 
@@ -28,8 +30,8 @@ from dnslb.election.raft.consensus.log import (
 PINNED = "0.3.17"
 
 
-class EngineHooks(Protocol):
-    """The callbacks that replace pysyncobj's own methods. Implemented by `core.RaftMember`."""
+class ElectionHooks(Protocol):
+    """The callbacks for the steps of an election. Implemented by `elections.Elections`."""
 
     def may_campaign(self) -> bool:
         """Return whether to start an election, now that the election timeout has expired."""
@@ -37,23 +39,27 @@ class EngineHooks(Protocol):
     def became_candidate(self, term: int) -> None:
         """Called when the member has become a candidate and recorded its vote for itself."""
 
-    def became_leader(self) -> None:
-        """Called when the member has won an election, before its first entry is appended."""
-
-    def became_follower(self) -> None:
-        """Called when the member stops being the leader or a candidate."""
-
     def send_request_vote(self, peer: str, term: int, last: int, last_term: int) -> None: ...
 
     def send_vote(self, peer: str, term: int) -> None: ...
 
-    def broadcast(self) -> None:
-        """Send entries or heartbeats to all members now."""
-
-    def apply(self, entry: RaftEntry) -> None: ...
-
     def election_timeout_s(self) -> float:
         """Return a new random election timeout."""
+
+
+@dataclass(frozen=True, slots=True)
+class EngineHooks:
+    """The callbacks that replace pysyncobj's own methods; `core.RaftMember` provides them."""
+
+    elections: ElectionHooks
+    became_leader: Callable[[], None]
+    """Called when the member has won an election, before its first entry is appended."""
+    became_follower: Callable[[], None]
+    """Called when the member stops being the leader or a candidate."""
+    broadcast: Callable[[], None]
+    """Sends entries or heartbeats to all members now."""
+    apply: Callable[[RaftEntry], None]
+    """Applies the next committed entry."""
 
 
 class EngineClock:
@@ -65,7 +71,8 @@ class EngineClock:
 class _SyncObjJournal:
     """Exposes our `RaftLog` through pysyncobj's journal interface.
 
-    The methods that remove entries are left out on purpose: only `RaftMember` may do that.
+    The methods that remove entries are left out on purpose: only `Follower` and `LogCompaction`
+    may do that.
     """
 
     def __init__(self, journal: RaftLog) -> None:
@@ -105,11 +112,11 @@ class _Poller:
 
 
 class _Transport(Transport):  # type: ignore[misc]  # pysyncobj has no types
-    """Passes pysyncobj's outgoing vote requests and votes to `EngineHooks`; it sends
-    nothing else.
+    """Passes pysyncobj's outgoing vote requests and votes to `ElectionHooks`; it sends nothing
+    else.
     """
 
-    def __init__(self, hooks: EngineHooks) -> None:
+    def __init__(self, hooks: ElectionHooks) -> None:
         super().__init__(None, None, None)
         self._hooks = hooks
 
@@ -164,7 +171,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         EngineClock.mono = mono
         self._hooks = hooks
         self._journal = journal
-        self._transport = _Transport(hooks)
+        self._transport = _Transport(hooks.elections)
         # pysyncobj's constructor evaluates all our properties before it has set this attribute.
         self._SyncObj__newAppendEntriesTime = 0.0
         conf = SyncObjConf(
@@ -190,6 +197,10 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     @property
     def role(self) -> int:
         return self._SyncObj__raftState
+
+    @property
+    def is_leader(self) -> bool:
+        return self._SyncObj__raftState == LEADER
 
     @property
     def term(self) -> int:
@@ -258,7 +269,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def tick(self) -> None:
         """Run any elections, heartbeats and commits that are due, and apply committed entries."""
-        if self.role == LEADER:
+        if self.is_leader:
             due = self.heartbeat_due_at < EngineClock.mono or self.commit < self._journal.last
         else:
             due = self.election_due_at < EngineClock.mono
@@ -302,7 +313,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._SyncObj__setState(FOLLOWER)
         self.leader = None
         if self.election_due_at < EngineClock.mono:
-            self.election_due_at = EngineClock.mono + self._hooks.election_timeout_s()
+            self.election_due_at = EngineClock.mono + self._hooks.elections.election_timeout_s()
 
     def use_configuration(self, configuration: RaftConfiguration) -> None:
         """Switch to ``configuration``, which must be the latest in the log, committed or not."""
@@ -318,13 +329,13 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     # ------------------------------------------------------------- pysyncobj's methods, replaced
 
     def _checkCommandsToApply(self) -> None:  # noqa: N802 (its name)
-        """Do nothing; `RaftMember` appends proposals to the log itself."""
+        """Do nothing; `Proposals` appends proposals to the log itself."""
 
     def _SyncObj__connectedToAnyone(self) -> bool:  # noqa: N802 (its name)
-        return self._hooks.may_campaign()
+        return self._hooks.elections.may_campaign()
 
     def _SyncObj__generateRaftTimeout(self) -> float:  # noqa: N802 (its name)
-        return self._hooks.election_timeout_s()
+        return self._hooks.elections.election_timeout_s()
 
     def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802 (its name)
         self._hooks.broadcast()
@@ -332,7 +343,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def _SyncObj__setCurrentTerm(self, term: int, voted: str | None) -> None:  # noqa: N802
         super()._SyncObj__setCurrentTerm(term, voted)
         if voted == self.selfNode.id:
-            self._hooks.became_candidate(term)
+            self._hooks.elections.became_candidate(term)
 
     def _SyncObj__setState(self, role: int) -> None:  # noqa: N802 (its name)
         before = self.role
@@ -346,7 +357,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._hooks.apply(self._journal.entries[self.applied + 1 - self._journal.first])
 
     def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802 (its name)
-        """Do nothing; `RaftMember` takes the snapshots."""
+        """Do nothing; `LogCompaction` takes the snapshots."""
 
 
 METHODS = tuple(name for name in vars(SyncObjEngine) if name.startswith("_SyncObj__"))

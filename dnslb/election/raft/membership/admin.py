@@ -292,7 +292,7 @@ class MembershipChanges:
         member = self._node.member
         since = self._clock.now().mono - member.settings.timings.election_s_min
         ids = (one.id for one in self._configuration.members)
-        heard = (one for one in ids if (member.heard_at(one) or since - 1) >= since)
+        heard = (one for one in ids if (member.replication.heard_at(one) or since - 1) >= since)
         return frozenset({member.id, *heard})
 
     async def _change(self, new: RaftConfiguration) -> int:
@@ -682,11 +682,14 @@ class RaftCommands:
         """
         member, now = self.node.member, self.clock.now().mono
         if member.role != "leader":
-            at = member.last_contact_at
+            at = member.elections.last_contact_at
             return None if at is None else now - at
         voters = member.configuration.voters
         heard = sorted(
-            (now if one == member.id else member.heard_at(one) or float("-inf") for one in voters),
+            (
+                now if one == member.id else member.replication.heard_at(one) or float("-inf")
+                for one in voters
+            ),
             reverse=True,
         )
         at = heard[len(voters) // 2]

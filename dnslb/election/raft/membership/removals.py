@@ -83,7 +83,7 @@ class RemovalNotices:
         member = self._node.member
         if self._own_removal is None:
             return None
-        heard_at = member.last_contact_at
+        heard_at = member.elections.last_contact_at
         if member.role == "leader" or (heard_at is not None and heard_at > self._own_removal[0]):
             self._own_removal = None
             self._node.removed_members.pop(member.id, None)

@@ -31,8 +31,8 @@ from dnslb.compat.stored_state import (
     is_auto_check_source,
 )
 from dnslb.election import state_codec
-from dnslb.election.raft.consensus.core import ProposalResult
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
+from dnslb.election.raft.consensus.proposals import ProposalResult
 from dnslb.election.raft.node import RaftNode, await_outcome
 from dnslb.election.raft.storage.decision_diff import DecisionStep, diff_decisions
 from dnslb.election.state_codec import SavedState
@@ -323,7 +323,7 @@ def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
 
 
 class ReplicatedStateMachine:
-    """The replicated state machine (`core.StateMachine`), which holds the `StoredState`."""
+    """The replicated state machine (`context.StateMachine`), which holds the `StoredState`."""
 
     def __init__(self) -> None:
         self.state = StoredState()

@@ -1,0 +1,169 @@
+"""Runs one member's pre-votes and elections, and responds to those of its peers.
+
+Three mechanisms make elections rare and fast. A candidate runs a pre-vote first. A member rejects
+pre-votes if it recently heard from a leader. A member campaigns early when its connection to the
+leader closes. None of this shortens a lease that a member has acknowledged (`safety.md` 1.6).
+"""
+
+from __future__ import annotations
+
+import math
+import random
+
+from dnslb.election.raft.consensus.context import MemberContext
+from dnslb.election.raft.consensus.lease import LeaseRelease
+from dnslb.election.raft.consensus.log import majority
+from dnslb.election.raft.consensus.messages import (
+    PreVote,
+    PreVoteReply,
+    RequestVote,
+    RequestVoteReply,
+    TimeoutNow,
+)
+from dnslb.election.raft.consensus.pysyncobj_adapter import CANDIDATE
+
+LEADER_STICKINESS = 0.7
+"""For this fraction of the minimum election timeout after a message from the leader, a member
+rejects pre-votes.
+"""
+
+
+class Elections:
+    """The state of the current pre-vote or election. Implements `pysyncobj_adapter.ElectionHooks`.
+
+    ``rng`` randomizes election timeouts.
+    """
+
+    def __init__(self, context: MemberContext, rng: random.Random) -> None:
+        self._context = context
+        self._timings = context.settings.timings
+        self._rng = rng
+        self._pre_votes: set[str] = set()
+        self._pre_vote_term = 0
+        self._pre_vote_until = -math.inf
+        self._votes: set[str] = set()
+        # Set only while a `TimeoutNow` is being handled.
+        self._release: LeaseRelease | None = None
+        self._trusts_leader_until = -math.inf
+        # The term of the last pre-vote that this member started or granted; transfers have none.
+        self.unplanned_term = 0
+        # When the last message from a leader arrived, on trio's clock.
+        self.last_contact_at: float | None = None
+
+    def _is_voter(self) -> bool:
+        """Return whether this member may campaign for leader.
+
+        It must be a voter in the latest configuration in its own log, and that configuration must
+        name the incarnation of its directory.
+        """
+        journal = self._context.journal
+        me = journal.configuration.find(self._context.id)
+        return me is not None and me.suffrage == "voter" and me.incarnation == journal.incarnation
+
+    # ------------------------------------------------------------------------ the election timer
+
+    def deadline(self) -> float:
+        """Return when a member that is not the leader must next act, on trio's clock."""
+        engine = self._context.engine
+        due = engine.election_due_at
+        if not self._is_voter():
+            return math.inf if engine.leader is None else due
+        return due if due > self._context.now.mono else max(due, self._pre_vote_until)
+
+    def election_timeout_s(self) -> float:
+        return self._rng.uniform(self._timings.election_s_min, self._timings.election_s_max)
+
+    def heard_from_leader(self) -> None:
+        """Abandon our own pre-vote, and reject those of others for a while."""
+        now = self.last_contact_at = self._context.now.mono
+        self._trusts_leader_until = now + LEADER_STICKINESS * self._timings.election_s_min
+        self._pre_votes, self._pre_vote_until = set(), -math.inf
+
+    def leader_disconnected(self) -> None:
+        """Start an election soon, because the leader's process has probably exited."""
+        engine = self._context.engine
+        self._trusts_leader_until = -math.inf
+        soon = self._context.now.mono + self._rng.uniform(0, self._timings.heartbeat_s)
+        engine.election_due_at = min(engine.election_due_at, soon)
+
+    def on_timeout_now(self, peer: str, call: TimeoutNow) -> None:
+        """Handle the leader's request to take over, by starting an election immediately.
+
+        The election must start while this message is being handled, because the leader's release of
+        its lease (`LeaseRelease`) applies to no later election.
+        """
+        engine = self._context.engine
+        is_from_leader = call.term == engine.term and peer == engine.leader
+        if is_from_leader and not engine.is_leader and self._is_voter():
+            self._release = LeaseRelease(call.term, call.wait_s)
+            engine.election_due_at = -math.inf
+            engine.tick()
+            self._release = None
+
+    # --------------------------------------------------------------------------------- pre-votes
+
+    def may_campaign(self) -> bool:
+        """Return whether to start an election, now that the election timeout has expired.
+
+        Runs a pre-vote first, unless this is the only voter or the leader requested the election.
+        """
+        context, journal, engine = self._context, self._context.journal, self._context.engine
+        if not self._is_voter():
+            # A non-voter never campaigns, but it must still forget a leader that is gone.
+            engine.leader = None
+            return False
+        voters, term = journal.configuration.voters, engine.term + 1
+        if len(voters) == 1 or self._release is not None:
+            return True
+        if self._pre_vote_term == term and len(self._pre_votes & voters) >= majority(len(voters)):
+            return True
+        if context.now.mono >= self._pre_vote_until:
+            self._pre_vote_until = context.now.mono + self.election_timeout_s()
+            self._pre_vote_term, self._pre_votes = term, {context.id}
+            self.unplanned_term = term
+            engine.leader = None
+            for peer in sorted(voters - {context.id}):
+                context.send(peer, PreVote(term, journal.last, journal.last_term))
+        return False
+
+    def on_pre_vote(self, peer: str, call: PreVote) -> None:
+        """Grant a pre-vote if the peer's log is up to date and no leader seems to be active."""
+        context, journal, engine = self._context, self._context.journal, self._context.engine
+        is_up_to_date = (call.last_term, call.last_index) >= (journal.last_term, journal.last)
+        has_leader = engine.is_leader or context.now.mono < self._trusts_leader_until
+        granted = call.term > engine.term and is_up_to_date and not has_leader
+        if granted:
+            self.unplanned_term = call.term
+        context.send(peer, PreVoteReply(call.term, engine.term, granted))
+
+    def on_pre_vote_reply(self, peer: str, reply: PreVoteReply) -> None:
+        if reply.current_term > self._context.engine.term:
+            self._context.engine.step_down(reply.current_term)
+        elif reply.granted and reply.term == self._pre_vote_term:
+            self._pre_votes.add(peer)
+
+    # ------------------------------------------------------------------------------------- votes
+
+    def became_candidate(self, term: int) -> None:
+        context, now = self._context, self._context.now
+        context.lease = context.lease.become_candidate(term, at=now.boot, release=self._release)
+        self._votes, self._pre_votes = {context.id}, set()
+
+    def send_request_vote(self, peer: str, term: int, last: int, last_term: int) -> None:
+        self._context.send(peer, RequestVote(term, last, last_term))
+
+    def send_vote(self, peer: str, term: int) -> None:
+        left_s = self._context.lease.promised_lease_remaining_s(self._context.now.boot)
+        self._context.send(peer, RequestVoteReply(term, left_s))
+
+    def on_vote(self, peer: str, vote: RequestVoteReply) -> None:
+        """Count a granted vote, once per voter in the configuration."""
+        context, engine = self._context, self._context.engine
+        if engine.role != CANDIDATE or vote.term != engine.term:
+            return
+        if peer in self._votes or peer not in context.journal.configuration.voters:
+            return
+        self._votes.add(peer)
+        at = context.now.boot
+        context.lease = context.lease.record_vote(vote.term, left_s=vote.left_s, at=at)
+        engine.on_vote(peer, vote.term)

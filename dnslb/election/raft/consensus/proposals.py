@@ -1,0 +1,99 @@
+"""Appends proposed commands to the log, applies committed ones, and reports each result once."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from dnslb.election.raft.consensus.context import MemberContext
+from dnslb.election.raft.consensus.log import COMMAND, COMMAND_BYTES_MAX, RaftEntry
+from dnslb.errors import CommandRefused, StoreError
+
+PENDING_MAX = 1024
+"""The maximum number of proposals that may be waiting for a result."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProposalResult:
+    """The final outcome of a proposal, identified by its ticket."""
+
+    ticket: int
+    index: int
+    outcome: Literal["applied", "replaced", "unknown"]
+    """What became of the proposal.
+
+    "replaced" means that another leader's entry was committed at this index. "unknown" means that a
+    snapshot overwrote that part of the log, so the command may or may not have been applied.
+    """
+    result: object = None
+    """The value that the state machine returned, or the exception that it raised."""
+
+
+class Proposals:
+    """Follows this member's proposals from the log to the state machine."""
+
+    def __init__(self, context: MemberContext) -> None:
+        self._context = context
+        self._last_ticket = 0
+        # The proposals that have no result yet: log index -> (ticket, term).
+        self.pending: dict[int, tuple[int, int]] = {}
+        # The results that the current event has produced so far.
+        self.finished: list[ProposalResult] = []
+
+    def check_limits(self, commands: Sequence[bytes], *, queued: int = 0) -> None:
+        """Raise `CommandRefused` if a command is too large or too many would be pending.
+
+        ``queued`` is the number of other commands that the caller will propose first.
+        """
+        if len(self.pending) + queued + len(commands) > PENDING_MAX:
+            raise CommandRefused(f"{PENDING_MAX} commands are already pending; try again later.")
+        if any(len(command) > COMMAND_BYTES_MAX for command in commands):
+            raise CommandRefused(f"The command exceeds the limit of {COMMAND_BYTES_MAX} bytes.")
+
+    def issue_tickets(self, count: int) -> list[int]:
+        self._last_ticket += count
+        return list(range(self._last_ticket - count + 1, self._last_ticket + 1))
+
+    def append(self, tickets: Sequence[int], commands: Sequence[bytes]) -> None:
+        """Append the commands to the leader's log."""
+        journal = self._context.journal
+        for ticket, command in zip(tickets, commands, strict=True):
+            entry = RaftEntry(command, journal.last + 1, self._context.engine.term)
+            journal.append(entry)
+            self.pending[entry.position] = (ticket, entry.term)
+
+    def apply(self, entry: RaftEntry) -> None:
+        """Apply the next committed entry, and complete the proposal that was waiting for it."""
+        result = self._apply_entry(entry) if entry.command[:1] == COMMAND else None
+        if entry.position not in self.pending:
+            return
+        ticket, term = self.pending.pop(entry.position)
+        if term == entry.term:
+            self.finished.append(ProposalResult(ticket, entry.position, "applied", result))
+        else:
+            self.finished.append(ProposalResult(ticket, entry.position, "replaced"))
+
+    def _apply_entry(self, entry: RaftEntry) -> object:
+        """Apply a command to the state machine, and return its result or exception.
+
+        An exception does not stop the log, because every member raises the same one.
+        """
+        known = self._context.settings.command_version
+        version = entry.command[1] if len(entry.command) > 1 else 0
+        if version > known:
+            raise StoreError(
+                "This member cannot read the Raft log, because a newer dnslb wrote to it "
+                f"(command version {version}; this dnslb supports only up to {known}). Upgrade "
+                "this member."
+            )
+        try:
+            return self._context.machine.apply(entry.position, entry.command[2:])
+        except Exception as e:  # noqa: BLE001 (whatever it is, it may not stop the log)
+            return e
+
+    def overwritten_up_to(self, index: int) -> None:
+        """Complete the proposals whose entries the leader's snapshot has replaced."""
+        for position in [one for one in self.pending if one <= index]:
+            ticket, _ = self.pending.pop(position)
+            self.finished.append(ProposalResult(ticket, position, "unknown"))

@@ -1,0 +1,234 @@
+"""Replicates the leader's log to its followers: entries, snapshot chunks and heartbeats.
+
+`follower` is the receiving side.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import defaultdict
+from dataclasses import dataclass
+
+from dnslb.election.raft.consensus.context import MemberContext
+from dnslb.election.raft.consensus.log import FIRST_ENTRY, RaftEntry, RaftInvariantError
+from dnslb.election.raft.consensus.messages import (
+    BATCH_BYTES_MAX,
+    CHUNK_BYTES_MAX,
+    ENTRIES_MAX,
+    AppendEntries,
+    AppendEntriesReply,
+    InstallSnapshot,
+)
+
+INFLIGHT_MAX = 8
+"""The limit on unacknowledged messages to one follower; beyond it, only heartbeats are sent."""
+
+
+@dataclass
+class _FollowerProgress:
+    """The leader's record of one follower's replication progress."""
+
+    next: int = 0
+    """The index of the next entry to send (nextIndex in the Raft paper)."""
+    sequence: int = 0
+    """The sequence number of the last message sent to the follower."""
+    answered: int = 0
+    """The highest sequence number that the follower has responded to."""
+    void_to: int = 0
+    """Rejections of messages up to this sequence number are ignored, because those messages all
+    used a log index that has since been corrected.
+    """
+    chunk: int = 0
+    """The sequence number of the message with the latest snapshot chunk."""
+    chunk_at: float = 0.0
+    """When the latest snapshot chunk was sent."""
+    offset: int = 0
+    """How many bytes of the snapshot the follower has received."""
+    heard_at: float | None = None
+    """When the follower last responded during this leadership."""
+
+    def restart_at(self, index: int) -> None:
+        """Stop waiting for the replies to messages in flight, and continue from entry ``index``."""
+        self.void_to = self.answered = self.chunk = self.sequence
+        self.next = index
+
+
+class Replication:
+    """Tracks what each follower has, and sends it what it lacks."""
+
+    def __init__(self, context: MemberContext) -> None:
+        self._context = context
+        self._journal = context.journal
+        self._timings = context.settings.timings
+        self._peers: defaultdict[str, _FollowerProgress] = defaultdict(_FollowerProgress)
+        # The (last index, commit index) of the latest broadcast.
+        self._announced = (0, 0)
+        # Caches the (index, CRC-32) of the snapshot being sent.
+        self._snapshot_digest = (0, 0)
+
+    def heard_at(self, peer: str) -> float | None:
+        """Return when this leader last got a response from ``peer``, on trio's clock."""
+        return self._peers[peer].heard_at
+
+    def became_leader(self) -> None:
+        """Forget the followers' progress in earlier terms."""
+        for peer, before in self._peers.items():
+            # Continue each peer's sequence numbers instead of restarting them, so that a reply from
+            # an earlier term cannot match a new request.
+            self._peers[peer] = _FollowerProgress(sequence=before.sequence)
+            self._peers[peer].restart_at(self._journal.last + 1)
+
+    def member_added(self, peer: str) -> None:
+        """Assume that a new member has the whole log, until its first response shows otherwise.
+
+        A re-added member may have a different log than before.
+        """
+        self._peers[peer].next = self._journal.last + 1
+
+    def connected(self, peer: str) -> None:
+        """Resume replication on a new connection; messages on the previous one are lost."""
+        engine = self._context.engine
+        self._peers[peer].restart_at((engine.match_of(peer) or self._journal.last) + 1)
+        if engine.is_leader and self._journal.configuration.find(peer) is not None:
+            engine.heartbeat_due_at = self._context.now.mono - 1
+
+    def is_announced(self) -> bool:
+        """Return whether the latest broadcast covered the last entry and the commit index."""
+        return self._announced == (self._journal.last, self._context.engine.commit)
+
+    def broadcast(self) -> None:
+        """Send new entries or a heartbeat to each connected member, as one numbered round.
+
+        Each message carries the round number, so that its response renews the leader's lease.
+        """
+        context, journal = self._context, self._journal
+        context.engine.heartbeat_due_at = context.now.mono + self._timings.heartbeat_s
+        journal.record_lease_duration(self._timings.lease_s)
+        context.lease = context.lease.begin_heartbeat_round(at=context.now.boot)
+        self._announced = (journal.last, context.engine.commit)
+        for member in journal.configuration.members:
+            if member.id in context.connected and not self._send_missing(member.id):
+                self._send_heartbeat(member.id)
+
+    def _send_missing(self, peer: str) -> bool:
+        """Send a follower the entries or snapshot chunk that it lacks; return whether any was sent.
+
+        Nothing is sent if the follower is up to date or too many messages are in flight.
+        """
+        one, journal = self._peers[peer], self._journal
+        if one.next <= journal.first:
+            return self._send_chunk(peer)
+        before = one.sequence
+        while one.next <= journal.last and one.sequence - one.answered < INFLIGHT_MAX:
+            entries = journal.read_from(one.next, bytes_max=BATCH_BYTES_MAX, count_max=ENTRIES_MAX)
+            prev, one.next = one.next - 1, entries[-1].position + 1
+            self._send_append_entries(peer, prev, entries)
+        return one.sequence > before
+
+    def _send_heartbeat(self, peer: str) -> None:
+        """Send an empty AppendEntries.
+
+        If the follower needs a snapshot, the message refers to `FIRST_ENTRY`, which every log
+        matches.
+        """
+        after = self._peers[peer].next
+        needs_snapshot = after <= self._journal.first
+        self._send_append_entries(peer, FIRST_ENTRY.position if needs_snapshot else after - 1, ())
+
+    def _send_append_entries(self, peer: str, prev: int, entries: tuple[RaftEntry, ...]) -> None:
+        # The first entry is identical in every log, so its term is known even after compaction.
+        is_first = prev == FIRST_ENTRY.position
+        prev_term = FIRST_ENTRY.term if is_first else self._journal.term_at(prev)
+        if prev_term is None:
+            raise RaftInvariantError(
+                f"cannot send log entries to {peer}: the preceding entry ({prev}) is not in "
+                "this member's Raft log"
+            )
+        one = self._peers[peer]
+        one.sequence += 1
+        self._context.send(
+            peer,
+            AppendEntries(
+                term=self._context.engine.term,
+                round=self._context.lease.newest_round,
+                lease_s=self._timings.lease_s,
+                sequence=one.sequence,
+                commit=self._context.engine.commit,
+                prev_index=prev,
+                prev_term=prev_term,
+                entries=entries,
+            ),
+        )
+
+    def _send_chunk(self, peer: str) -> bool:
+        """Send the follower's next snapshot chunk, and return whether it was sent.
+
+        Nothing is sent while a recently sent chunk is still unacknowledged.
+        """
+        one, snapshot = self._peers[peer], self._journal.snapshot
+        if snapshot is None:
+            raise RaftInvariantError(f"{peer} needs a snapshot, but none exists")
+        patience_s = self._timings.election_s_max
+        if one.chunk > one.answered and self._context.now.mono < one.chunk_at + patience_s:
+            return False
+        if self._snapshot_digest[0] != snapshot.index:
+            self._snapshot_digest = (snapshot.index, zlib.crc32(snapshot.state))
+        offset = min(one.offset, len(snapshot.state))
+        one.sequence += 1
+        one.chunk, one.chunk_at = one.sequence, self._context.now.mono
+        self._context.send(
+            peer,
+            InstallSnapshot(
+                term=self._context.engine.term,
+                round=self._context.lease.newest_round,
+                lease_s=self._timings.lease_s,
+                sequence=one.sequence,
+                index=snapshot.index,
+                index_term=snapshot.term,
+                configuration=snapshot.configuration,
+                configuration_index=snapshot.configuration_index,
+                size=len(snapshot.state),
+                digest=self._snapshot_digest[1],
+                offset=offset,
+                data=snapshot.state[offset : offset + CHUNK_BYTES_MAX],
+            ),
+        )
+        return True
+
+    def on_reply(self, peer: str, reply: AppendEntriesReply) -> None:
+        """Update a follower's progress and the lease from its reply.
+
+        Only replies for the current term count, and only from members of the configuration.
+        """
+        context, engine = self._context, self._context.engine
+        if not (engine.is_leader and reply.term == engine.term and engine.has_peer(peer)):
+            return
+        one, last, match = self._peers[peer], self._journal.last, engine.match_of(peer)
+        beyond = reply.matches and reply.next_index > last + 1
+        if reply.sequence > one.sequence or beyond:
+            raise RaftInvariantError(
+                f"Raft protocol violation: {peer} acknowledged message {reply.sequence} and "
+                f"log index {reply.next_index - 1}, but was only sent message {one.sequence} "
+                f"and index {last}"
+            )
+        one.heard_at = context.now.mono
+        one.answered = max(one.answered, reply.sequence)
+        context.lease = context.lease.acknowledge(peer, term=reply.term, number=reply.round)
+        if reply.matches:
+            if reply.next_index - 1 > match:
+                match = reply.next_index - 1
+                one.next = max(one.next, reply.next_index)
+        elif reply.sequence > one.void_to:
+            # The follower rejected our log index. Other messages that are already in flight used
+            # the same wrong index, so ignore their rejections.
+            one.void_to = one.sequence
+            one.next = max(match + 1, min(reply.next_index, one.next - 1), 2)
+        engine.record_response(peer, match)
+        snapshot = self._journal.snapshot
+        if snapshot is not None and reply.snapshot == snapshot.index:
+            one.offset = reply.offset
+        elif reply.snapshot == 0:
+            one.offset = 0
+        if one.next <= last and peer in context.connected:
+            # The follower still lacks entries, so send them now instead of at the next heartbeat.
+            self._send_missing(peer)

@@ -1,0 +1,66 @@
+"""Transfers the leadership to another voter (`safety.md` 1.5)."""
+
+from __future__ import annotations
+
+from dnslb.election.raft.consensus.context import MemberContext
+from dnslb.election.raft.consensus.messages import TimeoutNow
+from dnslb.errors import CommandRefused
+
+
+class LeadershipTransfer:
+    """The state of this leader's transfer. Any change of role ends it."""
+
+    def __init__(self, context: MemberContext) -> None:
+        self._context = context
+        # When the lease was first given up, on trio's clock.
+        self._released_at: float | None = None
+        # While set, new proposals are rejected with this text, so that a successor can catch up.
+        self.freeze_reason: str | None = None
+
+    def choose_successor(self, target: str | None) -> str:
+        """Return ``target``, or the most up-to-date connected voter if it is None.
+
+        Raises `CommandRefused` unless that voter has the entire log.
+        """
+        context, journal = self._context, self._context.journal
+        others = journal.configuration.voters & context.connected.keys() - {context.id}
+        matches = {voter: context.engine.match_of(voter) for voter in others}
+        if target is None:
+            if not matches:
+                raise CommandRefused(
+                    "No other voter is connected, so no member can take over as the leader."
+                )
+            target = max(matches, key=lambda one: (matches[one], one))
+        if target not in matches:
+            raise CommandRefused(
+                f"{target} cannot take over: the new leader must be another voter that is "
+                "connected to the current leader."
+            )
+        if matches[target] == 0:
+            raise CommandRefused(
+                f"{target} cannot take over, because it has not confirmed any log entry to the "
+                "current leader. Check with `dnslbctl members` that it is responding."
+            )
+        if matches[target] != journal.last:
+            raise CommandRefused(
+                f"{target} is still catching up (log index {matches[target]} of "
+                f"{journal.last}); try again."
+            )
+        return target
+
+    def begin(self, successor: str) -> None:
+        """Give up the lease for the rest of this term, and then ask ``successor`` to campaign."""
+        context = self._context
+        context.lease, release = context.lease.release(at=context.now.boot)
+        if self._released_at is None:
+            self._released_at = context.now.mono
+        context.send(successor, TimeoutNow(context.engine.term, release.wait_s))
+
+    def is_overdue(self) -> bool:
+        """Return whether a successor should have taken over by now."""
+        timeout_s = 2 * self._context.settings.timings.election_s_max
+        released_at = self._released_at
+        return released_at is not None and self._context.now.mono > released_at + timeout_s
+
+    def end(self) -> None:
+        self.freeze_reason = self._released_at = None
