@@ -3,13 +3,14 @@
 There is no schema validation: callers check the fields that they need. Input that is too large or
 cannot be decoded raises `Malformed`.
 
-All times are UTC, and no clock or time zone is read. Dates are computed here because importing
-datetime would add a fifth to the run time of ``dnslbctl status``.
+All times are UTC, and no clock or time zone is read.
 """
 
 from __future__ import annotations
 
 import json
+import re
+from datetime import UTC, datetime, timedelta
 
 BODY_BYTES_MAX = 64 * 1024 * 1024
 """The largest response that a client accepts; ample for 20,000 endpoints and 99 agents."""
@@ -17,8 +18,11 @@ BODY_BYTES_MAX = 64 * 1024 * 1024
 REQUEST_BYTES_MAX = 256 * 1024
 """The largest request body that the daemon accepts."""
 
-# The days from 1 March of year 0, where `_to_date` starts counting, to the Unix epoch.
-_DAYS_TO_1970 = 719_468
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+# The calendar repeats every 400 years. Counting whole cycles separately keeps times outside the
+# years 1 to 9999, which a query can name, from overflowing `datetime`.
+_CYCLE_YEARS, _CYCLE_S = 400, 146_097 * 86_400
+_TIME = r"(?as)(\d{4})-(\d\d)-(\d\d)[Tt ](.*)(?:[Zz]|([+-])(\d\d):(\d\d))"
 
 
 class Malformed(ValueError):
@@ -49,28 +53,23 @@ def to_time(wall_s: float) -> str:
 
     Whole seconds are written without a fraction.
     """
-    milliseconds = round(wall_s * 1000)
-    seconds, millisecond = divmod(milliseconds, 1000)
-    days, second = divmod(seconds, 86400)
-    year, month, day = _to_date(days)
-    hour, second = divmod(second, 3600)
-    minute, second = divmod(second, 60)
-    fraction = f".{millisecond:03}" if millisecond else ""
-    return f"{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z"
+    cycles, milliseconds = divmod(round(wall_s * 1000), _CYCLE_S * 1000)
+    at = _EPOCH + timedelta(milliseconds=milliseconds)
+    after_year = at.isoformat(timespec="milliseconds")[4:].removesuffix("+00:00")
+    return f"{at.year + cycles * _CYCLE_YEARS:04}{after_year.removesuffix('.000')}Z"
 
 
 def from_time(text: str) -> float:
     """Parse an RFC 3339 time with ``Z`` or an offset into a Unix timestamp. Raises `Malformed`."""
     try:
-        date, clock = text[:10], text[11:]
-        if text[10] not in "Tt " or date[4] != "-" or date[7] != "-":
+        if (found := re.fullmatch(_TIME, text)) is None:
             raise ValueError
-        clock, offset_s = _split_offset(clock)
-        year, month, day = _number(date[:4]), _number(date[5:7]), _number(date[8:])
-        if _to_date(days := _from_date(year, month, day)) != (year, month, day):
-            raise ValueError
-        return days * 86400 + to_second_of_day(clock) - offset_s
-    except (ValueError, IndexError):
+        year, month, day, clock, sign, hours, minutes = found.groups("0")
+        cycles, years = divmod(int(year) - _EPOCH.year, _CYCLE_YEARS)
+        date = datetime(_EPOCH.year + years, int(month), int(day), tzinfo=UTC)
+        offset_s = (int(hours) * 3600 + int(minutes) * 60) * (-1 if sign == "-" else 1)
+        return date.timestamp() + cycles * _CYCLE_S + to_second_of_day(clock) - offset_s
+    except ValueError:
         raise Malformed(
             f"{text[:40]!r} is not an RFC 3339 time like 2026-01-31T03:12:00Z"
         ) from None
@@ -89,38 +88,7 @@ def to_second_of_day(clock: str) -> float:
     return hour * 3600 + minute * 60 + second + thousandths
 
 
-def _split_offset(clock: str) -> tuple[str, int]:
-    if clock[-1] in "Zz":
-        return clock[:-1], 0
-    sign = {"+": 1, "-": -1}[clock[-6]] if clock[-6] in "+-" else 0
-    if not sign or clock[-3] != ":":
-        raise ValueError
-    return clock[:-6], sign * (_number(clock[-5:-3]) * 3600 + _number(clock[-2:]) * 60)
-
-
 def _number(text: str) -> int:
     if not (text.isascii() and text.isdecimal()):
         raise ValueError
     return int(text)
-
-
-# The proleptic Gregorian calendar with years that begin in March, so that the leap day is the
-# last day of a year: Howard Hinnant, "chrono-compatible low-level date algorithms".
-def _to_date(days: int) -> tuple[int, int, int]:
-    era, day_of_era = divmod(days + _DAYS_TO_1970, 146_097)
-    leap_days = day_of_era // 1460 - day_of_era // 36524 + day_of_era // 146_096
-    year_of_era = (day_of_era - leap_days) // 365
-    day_of_year = day_of_era - (365 * year_of_era + year_of_era // 4 - year_of_era // 100)
-    shifted = (5 * day_of_year + 2) // 153
-    day = day_of_year - (153 * shifted + 2) // 5 + 1
-    month = shifted + 3 if shifted < 10 else shifted - 9
-    return year_of_era + era * 400 + (month <= 2), month, day
-
-
-def _from_date(year: int, month: int, day: int) -> int:
-    year -= month <= 2
-    era, year_of_era = divmod(year, 400)
-    shifted = month - 3 if month > 2 else month + 9
-    day_of_year = (153 * shifted + 2) // 5 + day - 1
-    day_of_era = year_of_era * 365 + year_of_era // 4 - year_of_era // 100 + day_of_year
-    return era * 146_097 + day_of_era - _DAYS_TO_1970

@@ -105,3 +105,14 @@ def test_nothing_beyond_the_limit_is_decoded() -> None:
     assert decode(b"[1,2]", 5) == [1, 2]
     with pytest.raises(Malformed, match=r"too large: \d+ bytes \(limit 4\)"):
         decode(b"[1,2]", 4)
+
+
+@pytest.mark.parametrize(
+    ("text", "in_utc"),
+    [
+        ("0001-01-01T00:00:00+01:00", "0000-12-31T23:00:00Z"),
+        ("9999-12-31T23:30:00-01:00", "10000-01-01T00:30:00Z"),
+    ],
+)
+def test_times_outside_the_range_of_datetime_do_not_overflow(text: str, in_utc: str) -> None:
+    assert to_time(from_time(text)) == in_utc
