@@ -1,8 +1,7 @@
-"""Shell completion for bash, zsh and fish: the scripts, and the candidates they offer.
+"""The candidates that shell completion offers; `dnslb.api.shell_completion` has the scripts.
 
-The scripts call `dnslbctl __complete`, so all shells offer the same candidates. Commands and
-options come from the table in `cli`; names and endpoints come from the daemon that the typed
-command line would connect to.
+Commands and options come from the table in `cli`; names and endpoints come from the daemon that
+the typed command line would connect to.
 """
 
 from __future__ import annotations
@@ -10,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from dnslb.api.shell_completion import FILES, SHELLS
 from dnslbctl import cli
 from dnslbctl.client import Reply
 from dnslbctl.pages.changes import summarize_address_diff
@@ -18,106 +18,8 @@ from dnslbctl.text.output import sanitize
 
 Get = Callable[[str], Reply]
 
-SHELLS = ("bash", "zsh", "fish")
 LINE, WORDS = "line", "words"
 """The two ways in which a script passes the command line: as one string, or word by word."""
-FILES = ":files"
-"""The special candidate that tells the shell to complete file names itself."""
-
-# Readline also splits words at ':' and '=', which endpoints contain, so the script strips
-# everything up to the last such character from each candidate. Nothing may undergo glob expansion,
-# because a load balancer can be named *.example.org.
-_BASH = r"""
-# dnslbctl completion for bash: source <(dnslbctl completion bash)
-_dnslbctl() {
-    local line=${COMP_LINE:0:COMP_POINT} breaks=${COMP_WORDBREAKS//[^:=@]/} before= found text
-    local word=${line##*[[:blank:]]}
-    word=${word//\\/}
-    [[ $breaks ]] && before=${word%"${word##*["$breaks"]}"}
-    COMPREPLY=()
-    while IFS=$'\t' read -r found text; do
-        if [[ $found == :files ]]; then
-            compopt -o filenames 2>/dev/null
-            while IFS= read -r found; do
-                COMPREPLY+=("$found")
-            done < <(compgen -f -- "${word#-*=}")
-            return
-        fi
-        found=${found#"$before"}
-        COMPREPLY+=("${found//\*/\\*}")
-    done < <(dnslbctl __complete line "$line" 2>/dev/null)
-}
-complete -F _dnslbctl dnslbctl
-"""
-
-_ZSH = r"""
-#compdef dnslbctl
-# dnslbctl completion for zsh: source <(dnslbctl completion zsh)
-_dnslbctl() {
-    local -a found typed
-    local line
-    typed=("${(@Q)words[2,CURRENT-1]}")
-    ((CURRENT > 2)) || typed=()
-    for line in ${(f)"$(dnslbctl __complete words "${typed[@]}" "${(Q)PREFIX}" 2>/dev/null)"}; do
-        if [[ $line == :files ]]; then
-            [[ $PREFIX == -*=* ]] && compset -P '*='
-            _files
-            return
-        fi
-        line=${line//:/\\:}
-        found+=("${line/$'\t'/:}")
-    done
-    _describe dnslbctl found
-}
-if [[ $funcstack[1] == _dnslbctl ]]; then
-    _dnslbctl "$@"
-elif whence compdef >/dev/null; then
-    compdef _dnslbctl dnslbctl
-else
-    print -u2 "dnslbctl: completion needs this line before it: autoload -Uz compinit && compinit"
-fi
-"""
-
-_FISH = r"""
-# dnslbctl completion for fish: dnslbctl completion fish | source
-function __dnslbctl_complete
-    set -l typed (commandline -opc)
-    set -e typed[1]
-    set -l word (commandline -ct)
-    set -l bare (string unescape -- "$word"); and set word $bare
-    set -l found (dnslbctl __complete words $typed "$word" 2>/dev/null)
-    if test "$found" = :files
-        set -l front (string match -r -- '^-[^=]*=' "$word")
-        for path in (__fish_complete_path (string replace -r -- '^-[^=]*=' '' "$word"))
-            echo "$front$path"
-        end
-    else
-        printf '%s\n' $found
-    end
-end
-complete -c dnslbctl -f -a '(__dnslbctl_complete)'
-"""
-
-
-def script(shell: str) -> str:
-    """Return the completion script for one of `SHELLS`."""
-    return {"bash": _BASH, "zsh": _ZSH, "fish": _FISH}[shell].strip("\n")
-
-
-def split_line(line: str) -> list[str]:
-    """Split a partial command line into the words after the program name.
-
-    The cursor is at the end of `line`. After a trailing space, the last word is empty.
-    """
-    import shlex  # noqa: PLC0415 - only bash sends a line
-
-    for quote in ("", '"', "'"):  # close an unterminated quote, if there is one
-        try:
-            words = shlex.split(f"{line}\0{quote}")
-        except ValueError:
-            continue
-        return [*words[1:-1], words[-1].rstrip("\0")]
-    return []
 
 
 class _PartialCommandLine:

@@ -227,14 +227,14 @@ def exec_dnslb(session: CommandSession) -> int:
 
 
 def completion(session: CommandSession) -> int:
-    from dnslbctl.completion import SHELLS, script  # noqa: PLC0415 - rare
+    from dnslb.api.shell_completion import SHELLS, script  # noqa: PLC0415 - rare
 
     shell = session.call.arguments[0]
     if shell not in SHELLS:
         raise cli.UsageError(
             f"unsupported shell {shell!r}; expected one of {', '.join(SHELLS)}", "completion"
         )
-    streams.print_lines([script(shell)])
+    streams.print_lines([script("dnslbctl", shell, has_wildcards=True)])
     return 0
 
 
@@ -244,6 +244,7 @@ def complete(session: CommandSession) -> int:
     Prints nothing if the candidates require a daemon that is unreachable. Scripts from older
     releases pass a kind of word instead of the command line.
     """
+    from dnslb.api.shell_completion import split_line  # noqa: PLC0415 - rare
     from dnslbctl import completion  # noqa: PLC0415 - rare
 
     def reach(given: Mapping[str, str]) -> Callable[[str], Reply]:
@@ -255,7 +256,7 @@ def complete(session: CommandSession) -> int:
     how, *typed = session.call.arguments or [""]
     try:
         if how == completion.LINE:
-            found = completion.complete_words(completion.split_line("".join(typed)), reach)
+            found = completion.complete_words(split_line("".join(typed)), reach)
         elif how == completion.WORDS:
             found = completion.complete_words(typed, reach)
         else:

@@ -15,9 +15,10 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.api.shell_completion import SHELLS, script, split_line
 from dnslbctl import cli
 from dnslbctl.client import Client, Reply
-from dnslbctl.completion import SHELLS, candidates_of_kind, complete_words, script, split_line
+from dnslbctl.completion import candidates_of_kind, complete_words
 from tests.dnslbctl.daemon import Daemon, running
 from tests.dnslbctl.test_program import environ
 from tests.doubles.operations import change, ep, lb, picture
@@ -56,7 +57,7 @@ def shown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Get]:
 def complete(daemon: Daemon, line: str, where: Path | None = None) -> list[str]:
     """What bash offers at the end of this line; ``where``: the directory that it is in."""
     code = f"""
-        {script("bash")}
+        {script("dnslbctl", "bash", has_wildcards=True)}
         COMP_LINE={shlex.quote(line)}; COMP_POINT={len(line)}
         _dnslbctl
         printf '%s\\n' "${{COMPREPLY[@]}}"
@@ -184,8 +185,8 @@ def test_completion_works_in_an_interactive_bash(daemon: Daemon) -> None:
 
 @pytest.mark.parametrize("shell", SHELLS)
 def test_each_shell_script_calls_dnslbctl_for_candidates(shell: str) -> None:
-    assert f"dnslbctl {cli.COMPLETE} " in script(shell)
-    assert script(shell).splitlines()[-1] != ""
+    assert f"dnslbctl {cli.COMPLETE} " in script("dnslbctl", shell)
+    assert script("dnslbctl", shell).splitlines()[-1] != ""
 
 
 def test_hostile_names_are_not_offered() -> None:
