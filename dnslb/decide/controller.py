@@ -15,6 +15,7 @@ from itertools import islice
 from typing import TypeVar
 
 from dnslb.api.legacy_text import change_event
+from dnslb.decide.changes.plan import Planner
 from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.event_loop_stalls import StallTracker
 from dnslb.decide.events_and_actions import (
@@ -58,6 +59,7 @@ from dnslb.decide.state.operator_commands import CommandContext
 from dnslb.decide.state.ownership_after_migration import RelocatedOwnership
 from dnslb.decide.state.store_client import CommandResult, StoreClient
 from dnslb.decide.status import explanations
+from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
 from dnslb.decide.writes.peer_changes import changes_between
 from dnslb.decide.writes.provider_results import ProviderResults
@@ -133,7 +135,11 @@ class Controller:
         self._stalls = StallTracker(self._log)
         self._balancers = BalancerSet(self._agents, self._zones, self._store, self._log)
         self._writer = WriteDispatcher(
-            self._zones, self._store, self._log, self._balancers.failing_for_s
+            self._zones,
+            self._store,
+            self._log,
+            self._balancers.failing_for_s,
+            Planner(describe_reason),
         )
         self._relocation = RelocatedOwnership(self._zones, self._store, self._log)
         self._results = ProviderResults(
@@ -192,7 +198,7 @@ class Controller:
         self._zones.begin_pass(now.mono)
         evaluated = yield from self._balancers.evaluate(now, reads_zones=self._reads_zones)
         self._detect_checks(evaluated, now)
-        self._gate.refresh(self._agents, self._settings, now)
+        self._gate.refresh(self._agents, self._settings)
         is_behind = yield from self._plan(evaluated, now)
         while self._queued_commands and not self._store.has_pending_command:
             self._on_command(self._queued_commands.popleft(), now)
@@ -268,7 +274,7 @@ class Controller:
             case StateLoaded(state, guard_age_s):
                 # Log the DNS changes that the leader made, except during startup, when a member
                 # receives old changes again.
-                if self._store.loaded and self._lease is None and self._gate.closed is None:
+                if self._store.loaded and self._lease is None and not self._gate.blocks_writes:
                     self._log_peer_changes(state.checkpoint, now)
                 self._store.load(state, guard_age_s, now, force=self._lease is None)
                 self._on_state_replaced(now)

@@ -85,7 +85,7 @@ def test_bug_in_address_selection_is_caught(monkeypatch):
 
 def test_bug_in_the_planner_is_caught(monkeypatch):
     world = healthy()
-    monkeypatch.setattr(plan.Planner, "_differences", lambda *_: [])
+    monkeypatch.setattr(plan, "_compare", lambda *_: [])
     world.vote_all({A: "down"})
     assert "report it as a bug" in fires_after(world, 30).sentence
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.status import explanations
+from dnslb.decide.status.plan_text import prefix_with_overrides
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.operator_commands import Override
 from tests.decide.world import World, balancer, endpoint, settings
@@ -152,10 +153,10 @@ def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
     order = explanations.describe_override_briefly(Override(WWW, A, "drain", "x" * 200, "kim", 0.0))
     assert order == f'drained by kim (reason "{"x" * 99}…")'
     many = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
-    assert explanations.prefix_with_overrides(many, [], list(many), "why") == (
+    assert prefix_with_overrides(many, [], list(many), "why") == (
         "192.0.2.1 is drained by kim: 1; 192.0.2.2 is drained by kim: 2; "
         "192.0.2.3 is drained by kim: 3; 3 more overrides; why"
     )
-    assert explanations.prefix_with_overrides({A: "o", B: "o"}, [], [A, B], "why") == "o; why"
-    assert explanations.prefix_with_overrides({A: "o"}, [], [A, B], "why") == f"{A} is o; why"
-    assert explanations.prefix_with_overrides({A: "o"}, [B], [A], "why") == f"{A} is o; why"
+    assert prefix_with_overrides({A: "o", B: "o"}, [], [A, B], "why") == "o; why"
+    assert prefix_with_overrides({A: "o"}, [], [A, B], "why") == f"{A} is o; why"
+    assert prefix_with_overrides({A: "o"}, [B], [A], "why") == f"{A} is o; why"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.changes import plan as planner
+from dnslb.decide.changes.zone_plan import ZoneDraft
 from dnslb.model.dns.records import Change, RRset, RRsetKey
 from tests.decide.world import World, balancer, endpoint, settings
 
@@ -95,7 +95,7 @@ def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.M
         old = RRset(key, 60, ("198.51.100.25",))
         return Change(key, old, RRset(key, 60, ("192.0.2.1",)), "a defect", "health")
 
-    monkeypatch.setattr(planner, "to_change", astray)
+    monkeypatch.setattr(ZoneDraft, "to_change", astray)
     world.vote_all({"192.0.2.1": "down"})
     world.wait(60)
     assert world.records == before

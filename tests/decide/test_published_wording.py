@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.decide.status.alerts.wording import published_suffix
+from dnslb.decide.status.alerts.balancers import published_suffix
 from tests.decide.test_deaths import WWW, die, farm, living, told
 from tests.decide.world import World, balancer, settings
 

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import plural
 from dnslb.decide.events_and_actions import RespondToCommand
-from dnslb.decide.status.alerts.wording import SINGLE_NAME_KINDS
+from dnslb.decide.status.alerts.changes import SINGLE_NAME_KINDS
 from dnslb.decide.status.explanations import join_limited
 from dnslb.decide.writes.write_dispatch import WRITTEN_SOON
 from dnslb.errors import InvalidValue

@@ -8,21 +8,19 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
-from dnslb.api import legacy_text
 from dnslb.decide.selection.balancer import Balancer
-from dnslb.decide.status import explanations
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import CNAME
-from dnslb.model.dns.records import Cause, Change, RRset, RRsetKey
+from dnslb.model.dns.records import Cause, RRset, RRsetKey
 from dnslb.model.state.stored_state import EARLIER_MAX, OwnedRRset
 
-Ownership = Literal["ours", "new", "foreign", "drifted"]
+Ownership = Literal["ours", "new", "unmanaged", "drifted"]
 """The ownership of an RRset (`safety.md` 3.3).
 
 - "ours": it is as dnslb left it, or as desired.
 - "new": it does not exist.
-- "foreign": it exists, is not known to be ours, and differs from the desired state.
+- "unmanaged": it exists, is not known to be ours, and differs from the desired state.
 - "drifted": it was ours, and was changed externally.
 """
 
@@ -35,7 +33,7 @@ def classify_ownership(
     if owned is None:
         if existing is None:
             return "new"
-        return "ours" if values == tuple(wanted) and existing.ttl == ttl else "foreign"
+        return "ours" if values == tuple(wanted) and existing.ttl == ttl else "unmanaged"
     if matches_our_write(existing, owned) and (
         existing is None or existing.ttl in (owned.ttl, ttl)
     ):
@@ -103,18 +101,33 @@ class RRsetDifference(NamedTuple):
     wanted: tuple[str, ...]
     """The desired addresses, sorted; empty if the RRset should not exist."""
     ttl: int
-    relation: Ownership
+    ownership: Ownership
     owned: OwnedRRset | None
     asked_ttl: int | None = None
     """The TTL to request, if the provider is known to change it to ``ttl``; otherwise None."""
+    kept: frozenset[str] = frozenset()
+    """The addresses that should be withdrawn, but that a hold keeps in DNS for now."""
 
     @property
     def before(self) -> tuple[str, ...]:
         return self.existing.values if self.existing else ()
 
     @property
+    def after(self) -> tuple[str, ...]:
+        """The addresses to write now. A CNAME has one target, so its switch is held as a whole."""
+        if self.kept and self.key.rtype == CNAME:
+            return tuple(sorted(self.kept))
+        return tuple(sorted(self.kept.union(self.wanted)))
+
+    @property
     def withdrawn(self) -> frozenset[str]:
         return frozenset(self.before) - frozenset(self.wanted)
+
+    @property
+    def unconfigured(self) -> frozenset[str]:
+        """The withdrawn addresses that are neither endpoints nor the fallback."""
+        lb = self.balancer.lb
+        return self.withdrawn.difference(lb.addresses, lb.policy.fallback)
 
     @property
     def has_changes(self) -> bool:
@@ -123,13 +136,11 @@ class RRsetDifference(NamedTuple):
 
     @property
     def cause(self) -> Cause:
-        if self.relation == "drifted":
+        if self.ownership == "drifted":
             return "drift"
         if self.withdrawn & self.balancer.operator_out:
             return "operator"
-        added = set(self.wanted) - set(self.before)
-        known = set(self.balancer.lb.addresses) | set(self.balancer.lb.policy.fallback)
-        if self.withdrawn - known or not (added or self.withdrawn):
+        if self.unconfigured or set(self.wanted) == set(self.before):
             return "configuration"
         return "health"
 
@@ -179,8 +190,8 @@ def diff_load_balancer(
             if mine is not None:
                 equal.append(key)
             continue
-        standing = mine or existing
-        kept_ttl = standing.ttl if standing and policy.keeps_ttl else 0
+        current = mine or existing
+        kept_ttl = current.ttl if current and policy.keeps_ttl else 0
         # An existing TTL below the provider's usual minimum shows that this account may use it.
         ttl = max(kept_ttl or policy.ttl, min(ttl_min, (existing and existing.ttl) or ttl_min))
         if existing is not None and key.name in zone.proxied:
@@ -192,80 +203,8 @@ def diff_load_balancer(
         if existing is not None and existing.values == wanted and existing.ttl == ttl:
             equal.append(key)
             continue
-        relates = classify_ownership(existing, wanted, ttl, mine)
+        ownership = classify_ownership(existing, wanted, ttl, mine)
         different.append(
-            RRsetDifference(balancer, key, existing, wanted, ttl, relates, mine, asked_ttl)
+            RRsetDifference(balancer, key, existing, wanted, ttl, ownership, mine, asked_ttl)
         )
     return different, equal
-
-
-def to_change(
-    difference: RRsetDifference, kept: frozenset[str], others_live: bool
-) -> Change | None:
-    """Build the change for a difference, leaving ``kept`` in DNS; None if nothing changes.
-
-    ``others_live`` means that the name keeps addresses of the other family, so this RRset may be
-    removed.
-    """
-    d = difference
-    # A CNAME has only one target, so do not add the new target while the old one must stay.
-    values = tuple(sorted(kept if kept and d.key.rtype == CNAME else kept.union(d.wanted)))
-    empties_because: str | None = None
-    if not values:
-        empties_because = _reason_to_delete(d, others_live)
-        if empties_because is None:
-            return None
-    after = RRset(d.key, d.ttl, values) if values else None
-    if after == d.existing:
-        return None
-    if after is not None and d.asked_ttl is not None:
-        # Request the configured TTL again, since the provider may accept it by now.
-        after = RRset(d.key, d.asked_ttl, values)
-    changed = frozenset(values).symmetric_difference(d.before)
-    added = [v for v in values if v in changed]
-    withdrawn = [v for v in d.before if v in changed]
-    text = legacy_text.change_reason(added, withdrawn, _explain_change(d, added, withdrawn))
-    return Change(d.key, d.existing, after, text, d.cause, empties_because)
-
-
-def explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
-    """Explain part of a difference: an external edit, a removed address, or the health decision."""
-    if d.relation == "drifted":
-        return "reverting a change made outside dnslb"
-    known = set(d.balancer.lb.addresses) | set(d.balancer.lb.policy.fallback)
-    if gone := sorted(d.withdrawn.intersection(withdrawn) - known):
-        # Avoid "no longer": an address that was added outside dnslb was never configured.
-        where = (
-            "among the discovered endpoints" if d.balancer.lb.sources else "in the configuration"
-        )
-        text = f"{explanations.name_part_of_change(gone, added, withdrawn)} not {where}"
-        if d.relation == "foreign":
-            text = "replacing an unmanaged record"
-        # Healthy addresses that take their place need no explanation of their own.
-        are_healthy = d.balancer.desired.rule == "verdict" and d.balancer.living.issuperset(added)
-        explains_all = len(gone) == len(withdrawn) and (are_healthy or not added)
-        return text if explains_all else f"{text}; {d.balancer.desired.sentence}"
-    return d.balancer.desired.sentence
-
-
-def _explain_change(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
-    """Explain why these addresses change, including any override that caused it."""
-    text = explain_difference(d, added, withdrawn)
-    if d.relation == "drifted":
-        return text
-    if d.existing is not None and not added and not withdrawn:
-        return f"from {d.existing.ttl} to {d.ttl} s"
-    told = {
-        a: d.balancer.describe_causing_override(a, adds=a in added) for a in (*added, *withdrawn)
-    }
-    orders = {address: order for address, order in told.items() if order is not None}
-    return explanations.prefix_with_overrides(orders, added, withdrawn, text) if orders else text
-
-
-def _reason_to_delete(d: RRsetDifference, others_live: bool) -> str | None:
-    """Return the reason why this RRset may be deleted, or None if it must not be."""
-    if others_live:
-        return f"{d.key.name} still has addresses of the other IP version"
-    if d.balancer.desired.rule == "none":
-        return 'no address is healthy, and the policy is when-all-down = "none"'
-    return None

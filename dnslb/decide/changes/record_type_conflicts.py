@@ -6,72 +6,37 @@ Knot apply the deletion, ignore the addition and report success, which leaves th
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-
-from dnslb.api.alert_kinds import Kind
-from dnslb.decide.status.explanations import join_limited
+from dnslb.decide.changes.reasons import TypeConflict
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.cname import ADDRESS_RTYPES, APEX_ADVICE, CNAME
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.stored_state import OwnedRRset
-from dnslb.model.views.status import StatusAlert
-
-ALERT = Kind.CNAME
 
 
-def type_conflicts(lb: LoadBalancer, zone: ZoneState) -> list[StatusAlert] | None:
-    """Return the alerts about a record type conflict at the load balancer's name; None if there is
-    none.
+def find_type_conflict(lb: LoadBalancer, zone: ZoneState) -> TypeConflict | None:
+    """Return what is in the way of the load balancer's records, or None.
 
-    An empty list means that there is a conflict, but the provider's readiness check already reports
-    it.
+    - Address records cannot be written at a CNAME: a plain one ("cname"), or one that the provider
+      lists in a form that dnslb cannot manage ("unusual-cname").
+    - A CNAME cannot be written at the zone's "apex", beside "addresses", or over a
+      provider-specific "alias".
+    - "blocker" is any conflict that the provider's readiness check has found as well.
     """
     name, key = lb.name, RRsetKey(lb.name, CNAME)
-    alias = zone.cnames.get(name)
+    target = zone.cnames.get(name)
     if not lb.policy.is_cname:
-        if alias is None:
+        if target is None:
             return None
-        text = f"is a CNAME to {alias} and cannot have address records"
-        step = "replace the CNAME with address records, or remove the name from the configuration"
-        if key not in zone.rrsets and any((name, one) in zone.blockers for one in ADDRESS_RTYPES):
-            # It may be a provider-specific type, such as ALIAS, which the blocker's alert names.
-            return []
         if key in zone.rrsets:
-            step += '; to fail over between host names instead, set record = "CNAME"'
-    elif (blocker := zone.blockers.get(key)) is not None and blocker.is_conflict:
-        return []
-    elif name == zone.name and not (name in zone.proxied or (lb.policy.proxied and alias is None)):
-        text = "is the apex of its zone, where a CNAME is not allowed"
-        step = APEX_ADVICE
-    elif any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
-        text = "is configured as a CNAME but has address records"
-        step = (
-            "replace the address records with a CNAME to one of the targets, or remove record = "
-            '"CNAME"'
-        )
-    elif alias is not None and key not in zone.rrsets:
-        text = f"is a provider-specific alias for {alias}, not a plain CNAME record"
-        step = "replace the alias with a plain CNAME, or remove the name from the configuration"
-    else:
-        return None
-    sentence = f"{name} {text}, so dnslb does not update it"
-    return [StatusAlert.new("critical", ALERT, name, sentence, step)]
-
-
-def upgrade_wait(
-    lb: LoadBalancer, owned: Mapping[RRsetKey, OwnedRRset], older_members: Sequence[str]
-) -> list[StatusAlert] | None:
-    """Return the alert for a new CNAME load balancer that waits for a cluster upgrade, or None.
-
-    A CNAME that dnslb already manages keeps failing over while a member is rolled back or down.
-    """
-    if not (older_members and lb.policy.is_cname) or (lb.name, CNAME) in owned:
-        return None
-    members = join_limited(older_members)
-    sentence = (
-        f"dnslb does not update {lb.name} until all members support CNAME targets (dnslb 0.4.0 "
-        f"or newer). These members are older or unreachable: {members}"
-    )
-    step = f"upgrade or start dnslb on {members}; dnslbctl members shows each version"
-    return [StatusAlert.new("warning", ALERT, lb.name, sentence, step)]
+            return TypeConflict(key, "cname", target)
+        is_blocked = any((name, rtype) in zone.blockers for rtype in ADDRESS_RTYPES)
+        return TypeConflict(key, "blocker" if is_blocked else "unusual-cname", target)
+    if (blocker := zone.blockers.get(key)) is not None and blocker.is_conflict:
+        return TypeConflict(key, "blocker")
+    if name == zone.name and not (name in zone.proxied or (lb.policy.proxied and target is None)):
+        return TypeConflict(key, "apex")
+    if any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
+        return TypeConflict(key, "addresses")
+    if target is not None and key not in zone.rrsets:
+        return TypeConflict(key, "alias", target)
+    return None

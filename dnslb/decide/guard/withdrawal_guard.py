@@ -42,18 +42,18 @@ class Withdrawal(NamedTuple):
 
     They do not count against the withdrawal limit.
     """
-    keeps_living: bool
+    keeps_healthy: bool
     """Whether the load balancer still has a healthy endpoint after this withdrawal.
 
     If the limit does not allow all withdrawals, these get priority.
     """
     share: float
     """The share of the load balancer's addresses that may be withdrawn per window."""
-    dead: frozenset[str] = frozenset()
+    unhealthy: frozenset[str] = frozenset()
     """The addresses that are unhealthy by the agents' votes."""
     unlimited: frozenset[str] = frozenset()
     """The addresses of a failed site, which count against the limit but are never held."""
-    for_good: bool = False
+    needs_failback: bool = False
     """Whether ``failback`` is manual, so that these unhealthy addresses need approval to be
     published again.
     """
@@ -220,7 +220,7 @@ class WithdrawalGuard:
         if self._window and now.mono - self._window.opened_mono >= settings.window_s:
             self._window = None
             self._version += 1
-        order = sorted(withdrawals, key=lambda w: (not w.keeps_living, w.key))
+        order = sorted(withdrawals, key=lambda w: (not w.keeps_healthy, w.key))
         yield
         if window := self._window:
             for w in order:
@@ -312,10 +312,10 @@ class WithdrawalGuard:
                 member, w.share, published, settings, now, is_limited=is_limited
             ):
                 kept.add(address)
-            elif address in w.dead:
+            elif address in w.unhealthy:
                 self.outages.record_withdrawal(member, now.mono)
-        if w.for_good:
-            self.outages.require_failback(w.lb, (w.addresses & w.dead) - kept)
+        if w.needs_failback:
+            self.outages.require_failback(w.lb, (w.addresses & w.unhealthy) - kept)
         if kept:
             if episode is None:
                 self._count += 1

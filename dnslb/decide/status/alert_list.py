@@ -11,10 +11,23 @@ from functools import partial
 from itertools import chain, islice
 from types import MappingProxyType
 
-from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.decide.changes.reasons import Problem
 from dnslb.decide.selection.balancer import find_pause
-from dnslb.decide.status.alerts import readiness, wording
+from dnslb.decide.status.alerts import readiness
+from dnslb.decide.status.alerts.balancers import (
+    check_detection_alert,
+    disagreements_alert,
+    load_balancer_alerts,
+)
+from dnslb.decide.status.alerts.changes import held_change_alerts, problem_alert
 from dnslb.decide.status.alerts.outage_grouping import OutageGrouper
+from dnslb.decide.status.alerts.zones import (
+    escalates_in_s,
+    propagation_alerts,
+    provider_failure_alerts,
+    zone_failure_alerts,
+)
 from dnslb.decide.writes.change_status_tracker import ChangeHistory
 from dnslb.decide.zones.failure_backoff import FailureStreak
 from dnslb.decide.zones.work_queues import DueTimes
@@ -22,7 +35,7 @@ from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import Pause
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import LoadBalancerView, StatusAlert, alert_sort_key
+from dnslb.model.views.status import MORE, AlertFacts, LoadBalancerView, StatusAlert, alert_sort_key
 
 _ALERTS_PER_KIND_MAX = 100
 """The maximum number of alerts of one kind that are listed individually."""
@@ -56,7 +69,7 @@ class AlertList:
     ) -> None:
         """Replace the alerts of a load balancer, or remove them if ``view`` is None."""
         self._balancer_alerts.put(
-            name, () if view is None else wording.load_balancer_alerts(view, settings)
+            name, () if view is None else load_balancer_alerts(view, settings)
         )
         self._outage_grouper.put(name, view)
 
@@ -66,20 +79,20 @@ class AlertList:
         ``note`` is the alert's text and its next step, or None if there is no problem.
         """
         self._auto_check_alerts.put(
-            name, () if note is None else (wording.check_detection_alert(name, *note),)
+            name, () if note is None else (check_detection_alert(name, *note),)
         )
 
     def update_zone(
         self,
         name: str,
         zone: ZoneState | None,
-        planned: Sequence[StatusAlert],
+        problems: Sequence[Problem],
         settings: Settings,
         now: Now,
     ) -> None:
         """Replace the alerts of a zone, or remove them if ``zone`` is None.
 
-        ``planned`` has the planner's alerts about names in the zone that it leaves unchanged.
+        ``problems`` are those of the zone's current plan.
         """
         provider = settings.provider_of(name)
         trouble = None if zone is None else zone.current_failure
@@ -94,12 +107,12 @@ class AlertList:
             self._outages_basis = None
         rows: list[StatusAlert] = []
         if zone is not None:
-            rows += wording.zone_failure_alerts(zone, provider.name, now)
-            if rows and (left_s := wording.escalates_in_s(zone, now)) > 0:
+            rows += zone_failure_alerts(zone, provider.name, now)
+            if rows and (left_s := escalates_in_s(zone, now)) > 0:
                 self.zones_due.put(name, now.mono + left_s)
             if provider.unverified is None:
-                rows += wording.propagation_alerts(zone, provider.kind)
-            rows += planned
+                rows += propagation_alerts(zone, provider.kind)
+            rows += map(problem_alert, problems)
         rows += self._readiness_alerts.alerts(name, zone, settings)
         self._zones.put(name, rows)
         self._outage_grouper.put_served(name, () if zone is None else zone.answered)
@@ -131,9 +144,9 @@ class AlertList:
         ]
         if waits_for_agents:
             names = [r._replace(severity="info") if r.kind == Kind.UNKNOWN else r for r in names]
-        others = [*others, *wording.provider_failure_alerts(self._failing_zones, now)]
+        others = [*others, *provider_failure_alerts(self._failing_zones, now)]
         if (disputed := self._balancer_alerts.count(Kind.DISAGREEMENT)) > 1:
-            others.append(wording.disagreements_alert(disputed))
+            others.append(disagreements_alert(disputed))
         if settings.providers:
             others += self._held_change_alerts(history, settings)
         rows = [
@@ -167,7 +180,7 @@ class AlertList:
         basis = (history.revision, settings)
         if basis != self._held_alerts_basis:
             self._held_alerts_basis = basis
-            self._held_alerts = wording.held_change_alerts(history.held.values(), settings)
+            self._held_alerts = held_change_alerts(history.held.values(), settings)
         return self._held_alerts
 
     def _with_start_times(self, rows: list[StatusAlert], now: Now) -> tuple[StatusAlert, ...]:
@@ -224,7 +237,7 @@ class _AlertIndex:
             listed += chain.from_iterable(islice(rows.values(), _ALERTS_PER_KIND_MAX))
             if len(rows) > _ALERTS_PER_KIND_MAX:
                 last = next(reversed(rows.values()))[-1]
-                listed.append(wording.overflow_alert(last, len(rows) - _ALERTS_PER_KIND_MAX))
+                listed.append(_overflow_alert(last, len(rows) - _ALERTS_PER_KIND_MAX))
         return listed
 
 
@@ -246,5 +259,19 @@ def _limit_per_kind(
             alike.sort(key=lambda row: (row.kind, row.subject) not in shown)
         listed += alike[:_ALERTS_PER_KIND_MAX]
         if len(alike) > _ALERTS_PER_KIND_MAX:
-            listed.append(wording.overflow_alert(alike[-1], len(alike) - _ALERTS_PER_KIND_MAX))
+            listed.append(_overflow_alert(alike[-1], len(alike) - _ALERTS_PER_KIND_MAX))
     return listed
+
+
+def _overflow_alert(last: StatusAlert, more: int) -> StatusAlert:
+    """Return a summary alert for ``more`` alerts of one kind that are not listed."""
+    text = f"{more} more {last.kind} alerts are not shown, including the one for {last.subject}"
+    if more == 1:
+        text = f"1 more {last.kind} alert, for {last.subject}, is not shown"
+    entry, step = entry_of(last.kind), "resolve the listed alerts to see the rest"
+    if entry.event == "held" or entry.scope == "change":
+        step = "run dnslbctl changes to list them all"
+    elif entry.topic == "health":
+        step = "run dnslbctl endpoints --sort state to list them all"
+    facts = AlertFacts(causes=last.facts.causes if last.facts else (), omitted=more)
+    return last._replace(subject=MORE, sentence=text, next=step, part_of=None, facts=facts)

@@ -6,7 +6,7 @@ Nothing here affects DNS.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from sys import intern
 
@@ -24,7 +24,6 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.votes.health import Verdict
 
 _REASON_LENGTH_MAX = 100
-_OVERRIDES_SHOWN = 3
 RCODE_KEY_REFUSED = "KEY REFUSED"
 """The `ServerLag.rcode` of a server that rejects our TSIG key."""
 _RCODE_TRUNCATED = "TRUNCATED"
@@ -180,43 +179,6 @@ def describe_pause(pause: Pause) -> str:
     return f"paused by {pause.by}" + (f' (reason "{pause.reason}")' if pause.reason else "")
 
 
-def describe_paused_change(pause: Pause) -> str:
-    """Say why a change waits during a pause. The text is shown in parentheses after the change."""
-    return f"waiting, because updates are paused by {pause.by}"
-
-
-def name_part_of_change(part: Sequence[str], added: Sequence[str], withdrawn: Sequence[str]) -> str:
-    """Return a subject and verb for some addresses of a change, e.g. ``192.0.2.1 is``.
-
-    The change's description already lists its addresses, so a pronoun stands for all of them.
-    """
-    if set(part) == {*added, *withdrawn}:
-        return "it is" if len(part) == 1 else "they are"
-    return f"{join_limited(part, _ADDRESSES_SHOWN)} {is_or_are(part)}"
-
-
-def prefix_with_overrides(
-    orders: Mapping[str, str], added: Sequence[str], withdrawn: Sequence[str], why: str
-) -> str:
-    """Prefix the reason ``why`` with the overrides that caused a change, each listed once.
-
-    ``orders`` maps addresses to descriptions of their overrides. The text says which addresses an
-    override applies to, unless it applies to all that change.
-    """
-    addresses: dict[str, list[str]] = {}
-    for address, text in orders.items():
-        addresses.setdefault(text, []).append(address)
-    shared = len(addresses) == 1 and len(orders) == len(added) + len(withdrawn)
-    told = [
-        text if shared else f"{name_part_of_change(of, added, withdrawn)} {text}"
-        for text, of in addresses.items()
-    ]
-    more = len(told) - _OVERRIDES_SHOWN
-    return "; ".join(
-        [*told[:_OVERRIDES_SHOWN], *([plural(more, "more override")] if more > 0 else []), why]
-    )
-
-
 NOT_CHECKED = "not checked yet"
 
 
@@ -239,12 +201,6 @@ def with_current_health(reason: str, planned: int, current: int, total: int, gai
 
 TEST_WRITE_DONE = (
     "wrote the test record _dnslb-reload TXT to check that the name servers load the zone file"
-)
-
-
-RAISES_SERIAL = (
-    "the zone was edited without raising its serial, so secondaries would miss the edit; "
-    "dnslb increments the serial"
 )
 
 

@@ -7,9 +7,18 @@ from dataclasses import dataclass
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.changes.reasons import UnsafePlan
 from dnslb.decide.state.check_detection import DetectionProblem
-from dnslb.decide.status.alerts import wording
+from dnslb.decide.status.alerts.balancers import check_detection_alert
+from dnslb.decide.status.alerts.changes import held_change_alerts, problem_alert
+from dnslb.decide.status.alerts.instance import state_store_alert
+from dnslb.decide.status.alerts.zones import (
+    propagation_alerts,
+    zone_failure_alerts,
+    zone_lookup_alerts,
+)
 from dnslb.decide.status.explanations import is_or_are, join_limited
+from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.writes.failover_watchdog import BlockedFailover
 from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -60,28 +69,30 @@ class BlockedFailoverAlerts:
         name, settings, now = blocked.name, self.context.settings, self.context.now
         provider = settings.provider_of(name)
         if blocked.stage == "name-server" and zone is not None:
-            yield from wording.propagation_alerts(zone, provider.kind, outdated_only=True)
+            yield from propagation_alerts(zone, provider.kind, outdated_only=True)
         unseen = settings.by_name[name].visits.unseen.intersection(blocked.addresses)
         if unseen and (problem := self.detection_problems.get(name)):
-            yield wording.check_detection_alert(name, *problem)
+            yield check_detection_alert(name, *problem)
         if blocked.stage != "provider":
             return
         if self.store_error is not None:
-            yield wording.state_store_alert(self.store_error)
+            yield state_store_alert(self.store_error)
         if zone is None and (failure := self.zones.failing_lookups().get(name)):
-            yield from wording.zone_lookup_alerts({name: failure}, settings, now)
+            yield from zone_lookup_alerts({name: failure}, settings, now)
         if zone is not None and (not zone.refused_names or name in zone.refused_names):
-            yield from wording.zone_failure_alerts(zone, provider.name, now)
+            yield from zone_failure_alerts(zone, provider.name, now)
         waiting = (one for one in held if one.dropped_by is None and one.kind != "return")
-        yield from wording.held_change_alerts(waiting, settings)
+        yield from held_change_alerts(waiting, settings)
         if zone is not None and (plan := self.writer.plans.get(zone.name)):
-            yield from (one for one in plan.troubles if one.subject.partition(" ")[0] == name)
+            for one in plan.problems:
+                if name == (one.zone if isinstance(one, UnsafePlan) else one.key.name):
+                    yield problem_alert(one)
 
     def _describe_state(self, blocked: BlockedFailover, zone: ZoneState | None) -> str:
         """Describe what the failover waits for, if no other alert does."""
         view = self.context.balancers[blocked.name].view
-        if self.context.gate.told is not None:
-            return self.context.gate.told
+        if wait := describe_gate(self.context.gate, self.context.settings):
+            return wait
         if view is not None and blocked.stage == "unknown" and not view.unserved:
             unknown = (one for one in view.endpoints if one.counts_as == "unknown")
             return next((one.reason for one in unknown), view.sentence)

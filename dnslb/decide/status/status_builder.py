@@ -15,8 +15,18 @@ from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.alert_list import AlertList
-from dnslb.decide.status.alerts import wording
+from dnslb.decide.status.alerts.agents import agent_alerts, startup_gate_alerts
+from dnslb.decide.status.alerts.balancers import site_alerts
+from dnslb.decide.status.alerts.changes import released_name_alerts, reverted_drift_alerts
+from dnslb.decide.status.alerts.instance import (
+    fenced_out_alert,
+    read_only_alerts,
+    state_store_alert,
+)
+from dnslb.decide.status.alerts.overrides import next_override_warning_s, override_and_pause_alerts
+from dnslb.decide.status.alerts.zones import missing_zone_alert, zone_lookup_alerts
 from dnslb.decide.status.failover_alerts import BlockedFailoverAlerts
+from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.writes.failover_watchdog import FailoverWatchdog
 from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -156,7 +166,7 @@ class StatusBuilder:
             zones=self._zone_views,
             changes=self._changes,
             lease=context.lease,
-            gate=context.gate.told,
+            gate=describe_gate(context.gate, context.settings),
             operator=operator,
             released=self._released,
             attention=self._alert_list.update(
@@ -206,20 +216,25 @@ class StatusBuilder:
         if self._started_mono is None and agents:
             self._started_mono = now.mono
         if self._started_mono is None or now.mono < self._started_mono + _AGENT_START_GRACE_S:
-            return wording.agent_alerts(agents, settings, False, self._restarting), True
+            return agent_alerts(agents, settings, False, self._restarting), True
         missing = [agent for agent in agents if not agent.fresh]
         new = {one.name for one in missing if one.report is None and now.mono < due[one.name]}
         expected = {("agent-silent", name) for name in new}
         is_starting = 0 < len(new) == len(missing) > len(agents) - settings.quorum
         if is_starting:
             expected.add(("no-quorum-of-agents", "agents"))
-        rows = wording.agent_alerts(agents, settings, True, self._restarting)
+        rows = agent_alerts(agents, settings, True, self._restarting)
         return [row for row in rows if (row.kind, row.subject) not in expected], is_starting
 
     def _should_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
         """Return whether to defer the status, which is expensive to build with many names."""
         before = self._basis
-        self._basis = (context.settings, context.lease, context.gate.closed, self._store.operator)
+        self._basis = (
+            context.settings,
+            context.lease,
+            context.gate.blocks_writes,
+            self._store.operator,
+        )
         self._deferred_until_mono = None
         if self.newest is None or len(context.balancers) <= FEW_NAMES:
             return False
@@ -242,7 +257,7 @@ class StatusBuilder:
         due += (*self._first_report_due.values(), self._watchdog.due_mono)
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENT_START_GRACE_S)
-        if (wait_s := wording.next_override_warning_s(self._store.operator, now)) is not None:
+        if (wait_s := next_override_warning_s(self._store.operator, now)) is not None:
             due.append(now.mono + wait_s)
         return min((at for at in due if at is not None and at > now.mono), default=None)
 
@@ -254,7 +269,8 @@ class StatusBuilder:
 
         If the wait is not too long yet, schedule the alert instead.
         """
-        why, since_mono = context.gate.told, context.gate.waiting_since_mono
+        why = describe_gate(context.gate, context.settings)
+        since_mono = context.gate.waiting_since_mono
         self._gate_alert_mono = None
         if why is None or since_mono is None or not context.settings.loadbalancers:
             return []
@@ -262,29 +278,29 @@ class StatusBuilder:
         self._gate_alert_mono = since_mono + _GATE_ALERT_AFTER_S
         if context.now.mono < self._gate_alert_mono:
             return []
-        return wording.startup_gate_alerts(why, agents, context.settings)
+        return startup_gate_alerts(why, agents, context.settings)
 
     def _general_alerts(
         self, context: PassContext, sites: Iterable[SiteView], resigned: FencedOutLease | None
     ) -> list[StatusAlert]:
         """Return alerts about settings, zone lookups, sites, storage, releases and overrides."""
         settings, operator, now = context.settings, self._store.operator, context.now
-        rows = wording.read_only_alerts(settings)
+        rows = read_only_alerts(settings)
         if settings.providers:
-            rows += wording.zone_lookup_alerts(self._zones.failing_lookups(), settings, now)
+            rows += zone_lookup_alerts(self._zones.failing_lookups(), settings, now)
             unserved = self._zones.names_without_zone()
-            rows += [wording.missing_zone_alert(n, settings.provider_of(n)) for n in unserved]
-        rows += wording.site_alerts(sites)
+            rows += [missing_zone_alert(n, settings.provider_of(n)) for n in unserved]
+        rows += site_alerts(sites)
         if context.lease is not None and self._store.error is not None:
-            rows.append(wording.state_store_alert(self._store.error))
+            rows.append(state_store_alert(self._store.error))
         if resigned is not None:
-            rows.append(wording.fenced_out_alert(resigned.why))
+            rows.append(fenced_out_alert(resigned.why))
         if context.lease is not None or settings.dry_run:
             # A follower cannot tell: the leader may have a name that its own configuration lacks.
-            rows += wording.released_name_alerts(self._released, operator, self._zones)
+            rows += released_name_alerts(self._released, operator, self._zones)
         held = self._writer.history.held
-        rows += wording.reverted_drift_alerts(self._reverted_edits, held, settings, now)
-        rows += wording.override_and_pause_alerts(operator, settings, now)
+        rows += reverted_drift_alerts(self._reverted_edits, held, settings, now)
+        rows += override_and_pause_alerts(operator, settings, now)
         return rows
 
     def _update_balancers(
@@ -321,8 +337,8 @@ class StatusBuilder:
                 views.pop(name, None)
             else:
                 views[name] = zone.to_view(settings)
-            planned = () if plan is None else plan.troubles
-            self._alert_list.update_zone(name, zone, planned, settings, now)
+            problems = () if plan is None else plan.problems
+            self._alert_list.update_zone(name, zone, problems, settings, now)
             yield
         self._zone_views = views
 

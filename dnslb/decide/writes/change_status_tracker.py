@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from dnslb.api.legacy_text import blocked_reason
 from dnslb.decide.changes.held_changes import HeldChange
-from dnslb.decide.changes.plan import ZonePlan
+from dnslb.decide.changes.zone_plan import ZonePlan
 from dnslb.decide.zones.zone import UnconfirmedWrite
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Change, ExpectedRRset, Failure, Plan
@@ -69,6 +69,17 @@ def build_change_view(
     )
 
 
+def _held_view(held: HeldChange, created_wall: float) -> ChangeView:
+    """Return a held change as it appears in the list of changes."""
+    change = held.change
+    if held.dropped_by is not None:
+        reason = f"{change.reason}; rejected by {held.dropped_by}"
+        return replace(change, created_wall=created_wall, reason=reason, dropped=True)
+    # After a mass failure there are thousands of held changes, and copying them is slow.
+    is_dated = change.created_wall == created_wall
+    return change if is_dated else replace(change, created_wall=created_wall)
+
+
 class _ZoneChanges:
     """The unfinished changes of one zone."""
 
@@ -121,11 +132,11 @@ class ChangeHistory:
             if not (sent and change_id(zone, change) in sent)
         ]
         self._forget_held(here)
-        for question in plan.held:
-            self.held[question.id] = question
-            here.remembered.add(question.id)
-            since_wall = question.change.created_wall or now.wall
-            rows.append(question.to_view(self._born.setdefault(question.id, since_wall)))
+        for held in plan.held:
+            self.held[held.id] = held
+            here.remembered.add(held.id)
+            since_wall = held.change.created_wall or now.wall
+            rows.append(_held_view(held, self._born.setdefault(held.id, since_wall)))
         if rows != here.open:
             here.open = rows
             self.revision += 1

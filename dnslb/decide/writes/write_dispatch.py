@@ -14,7 +14,8 @@ from itertools import islice
 from typing import NamedTuple
 
 from dnslb.api import legacy_text
-from dnslb.decide.changes.plan import KeptAddresses, Planner, PlanningInputs, ZoneDraft, ZonePlan
+from dnslb.decide.changes.plan import Planner
+from dnslb.decide.changes.reasons import UnsafePlan
 from dnslb.decide.changes.record_diff import (
     diff_load_balancer,
     earlier_possible_values,
@@ -22,7 +23,9 @@ from dnslb.decide.changes.record_diff import (
     owned_after_write,
     owned_from_existing,
 )
-from dnslb.decide.changes.record_type_conflicts import type_conflicts
+from dnslb.decide.changes.record_type_conflicts import find_type_conflict
+from dnslb.decide.changes.withdrawals import apply_guard, is_guard_result_known
+from dnslb.decide.changes.zone_plan import KeptAddresses, PlanningInputs, ZoneDraft, ZonePlan
 from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.events_and_actions import Action, ApplyPlan, CancelWrite
 from dnslb.decide.guard.startup_gate import StartupGate
@@ -31,7 +34,7 @@ from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.state.active_config import ActiveConfiguration
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status import explanations
-from dnslb.decide.status.alerts import wording
+from dnslb.decide.status.plan_text import describe_wait
 from dnslb.decide.writes.change_status_tracker import ChangeHistory, FailureDurationLookup
 from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.decide.zones.pacing import WAITS_FOR_BUDGET
@@ -142,10 +145,11 @@ class WriteDispatcher:
         store: StoreClient,
         journal: EventLogBuffer,
         failing_for_s: FailureDurationLookup,
+        planner: Planner,
     ) -> None:
         self._zones = zones
         self._store = store
-        self._planner = Planner()
+        self._planner = planner
         self.history = ChangeHistory(failing_for_s)
         # The plans of zones that are not in their desired state, kept until an input changes.
         self.plans: dict[str, ZonePlan] = {}
@@ -175,7 +179,7 @@ class WriteDispatcher:
         zone changed.
         """
         self._basis: tuple[object, ...] = ()
-        self._no_withdrawals_reason: str | None = None
+        self._blocks_withdrawals = False
         self._due = DueTimes()
         # The approvals that each write in flight will consume, by plan id.
         self._approvals: dict[str, dict[str, tuple[RRsetKey, frozenset[str]]]] = {}
@@ -289,7 +293,7 @@ class WriteDispatcher:
         actions: list[Action] = []
         planned: list[tuple[ZoneState, ZonePlan, list[Change]]] = []
         for draft in drafts:
-            zone, plan = draft.zone, (yield from self._planner.finish(draft, kept, inputs))
+            zone, plan = draft.zone, (yield from self._planner.finish(draft, kept))
             self._store_plan(zone, plan)
             zone.blocked = self._blocked_reason(zone, context) if plan.changes else None
             changes = self._select_sendable(zone, plan, context) if zone.blocked is None else []
@@ -359,7 +363,7 @@ class WriteDispatcher:
             self._store.operator,
             context.settings,
             self.active_configuration,
-            context.gate.no_withdrawals,
+            context.gate.blocks_withdrawals,
             context.now,
             self.members_without_cname,
         )
@@ -389,15 +393,15 @@ class WriteDispatcher:
                     self._withdrawing.add(zone_name)
             elif zone_name in self._incomplete:
                 news.add(zone_name)
-        if gate.no_withdrawals != self._no_withdrawals_reason:
-            news |= self._zones_affected_by_stall(gate.no_withdrawals)
+        if gate.blocks_withdrawals != self._blocks_withdrawals:
+            news |= self._zones_affected_by_stall(gate.blocks_withdrawals)
         basis = (
             context.settings,
             self._store.decisions.loads,
             self._store.operator,
             self.active_configuration.revision,
             self.members_without_cname,
-            gate.closed,
+            gate.blocks_writes,
             lease is not None and (lease.token, lease.is_valid_at(now.boot)),
         )
         if has_other_basis := basis != self._basis:
@@ -433,7 +437,7 @@ class WriteDispatcher:
             return False
         if (
             name in self._unsynced_names.get(zone.name, ())
-            or type_conflicts(balancer.lb, zone) is not None
+            or find_type_conflict(balancer.lb, zone) is not None
         ):
             return False
         if name not in zone.names_read:
@@ -454,22 +458,18 @@ class WriteDispatcher:
             for key in equal
         )
 
-    def _zones_affected_by_stall(self, no_withdrawals: str | None) -> set[str]:
+    def _zones_affected_by_stall(self, no_withdrawals: bool) -> set[str]:
         """Return the zones to plan again because an event loop stall has begun or ceased to block
         withdrawals.
 
         Only zones with withdrawals are returned. On a slow host, planning all zones would stall the
         event loop again.
         """
-        before, self._no_withdrawals_reason = self._no_withdrawals_reason, no_withdrawals
+        before, self._blocks_withdrawals = self._blocks_withdrawals, no_withdrawals
         concerned: set[str] = set()
-        if before is not None:
-            concerned.update(
-                name
-                for name, plan in self.plans.items()
-                if any(why == before for _, why in plan.waiting)
-            )
-        if no_withdrawals is not None:
+        if before:
+            concerned.update(name for name, plan in self.plans.items() if plan.is_stalled)
+        if no_withdrawals:
             concerned.update(
                 name
                 for name, ready in self._ready_plans.items()
@@ -536,12 +536,12 @@ class WriteDispatcher:
             self._limit_checked_zones.add(self._pending_withdrawals)
             self._pending_withdrawals.clear()
         else:
-            is_judged = [self._planner.is_guard_result_known(draft, inputs) for draft in drafts]
+            is_judged = [is_guard_result_known(draft) for draft in drafts]
             for draft, is_known in zip(drafts, is_judged, strict=True):
                 if not is_known:
                     self._pending_withdrawals[draft.zone.name] = draft.withdrawals
             drafts = [draft for draft in drafts if draft.zone.name not in self._pending_withdrawals]
-        kept = yield from self._planner.apply_guard(drafts, others, self._zones.by_name, inputs)
+        kept = yield from apply_guard(drafts, others, self._zones.by_name, inputs)
         return drafts, kept
 
     def _store_plan(self, zone: ZoneState, plan: ZonePlan) -> None:
@@ -549,11 +549,11 @@ class WriteDispatcher:
         name = zone.name
         self._zones.news.add(name)
         unread = self._unsynced_names.pop(name, set()) - zone.names_read
-        if still := plan.open | unread & self._zones.names_in(name):
+        if still := plan.unsynced_names | unread & self._zones.names_in(name):
             self._unsynced_names[name] = still
         else:
             self._withdrawing.discard(name)
-        if plan.changes or plan.waiting or plan.held or plan.troubles:
+        if plan.changes or plan.waiting or plan.held or plan.problems:
             self.plans[name] = plan
         else:
             self.plans.pop(name, None)
@@ -592,8 +592,8 @@ class WriteDispatcher:
             return legacy_text.DRY_RUN
         if lease is None or not lease.is_valid_at(now.boot):
             return "this instance does not hold the lease"
-        if context.gate.closed is not None:
-            return context.gate.closed
+        if context.gate.blocks_writes:
+            return describe_wait(context.gate.state, settings)
         marked = settings.provider_of(zone.name).capabilities.marked
         if marked and zone.fence != lease.token:
             return "this instance has not yet claimed the zone's ownership marker"
@@ -654,7 +654,7 @@ class WriteDispatcher:
         try:
             outgoing.check(owned)
         except PlanRefused as e:
-            plan.troubles.append(wording.unsafe_plan_alert(zone.name, e))
+            plan.problems.append(UnsafePlan(zone.name, e))
             return []
         zone.outstanding[outgoing.id] = outgoing
         self._zones.pacing.record_write(zone.name)
@@ -771,7 +771,7 @@ class WriteDispatcher:
         plan, names = self.plans.get(zone.name), self._unsynced_names.get(zone.name)
         if names is None or plan is None or zone.outstanding:
             return
-        if plan.waiting or plan.held or plan.troubles:
+        if plan.waiting or plan.held or plan.problems:
             return
         names.difference_update(c.key.name for c in written.changes if c.cause == "health")
         if not names:

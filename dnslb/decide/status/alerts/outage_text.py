@@ -10,22 +10,12 @@ from heapq import nsmallest
 
 from dnslb.api import legacy_text
 from dnslb.decide.status import explanations
-from dnslb.decide.status.alerts.outage import (
-    OUTAGE_GAP_S,
-    HeldWithdrawals,
-    Outage,
-)
-from dnslb.decide.status.alerts.wording import published_suffix
+from dnslb.decide.status.alerts.balancers import published_suffix
+from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, HeldWithdrawals, Outage
 from dnslb.model.balancers.site_names import to_subject
 from dnslb.model.operator_commands import Cordon
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import (
-    NO_FACTS,
-    OUTAGE,
-    AlertFacts,
-    LoadBalancerView,
-    StatusAlert,
-)
+from dnslb.model.views.status import NO_FACTS, OUTAGE, AlertFacts, LoadBalancerView, StatusAlert
 
 _APPROVE_IDS_MAX = 100
 """The maximum number of change ids that one ``dnslbctl approve`` command accepts."""

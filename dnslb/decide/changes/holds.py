@@ -1,0 +1,240 @@
+"""The rules that hold back a difference between the desired addresses and DNS.
+
+A difference that passes all rules is written. The three lists at the end of this module give the
+order, and the table of what can delay a withdrawal (`safety.md`, "The guarantee") uses the same
+names. Each rule sees one DNS name at a time. The name's A and AAAA records are separate RRsets, so
+it has at most two differences.
+
+    rule              applies if                                      effect in DNS
+    ----------------  ----------------------------------------------  ------------------------------
+    frozen            the load balancer is frozen                     the name is unchanged
+    record_type       DNS has a CNAME instead of addresses, or        the name is unchanged
+                      the reverse
+    cluster_upgrade   a member is too old for a new CNAME             the name is unchanged
+    ownership         the RRset is unmanaged, or was edited           the RRset is unchanged
+    wildcard          a new name would shadow a wildcard              the name is not created
+    configuration     this leader's configuration is not active       only failovers are written
+    stall             the event loop has just stalled                 addresses are added, but stay
+    withdrawal_limit  too many addresses leave at once                the excess stays
+    empty_name        the name would have no address left             the RRset is unchanged
+    pause             an operator paused updates                      the name is unchanged
+
+A rule that holds something back records why in the plan: as a *held change*, which an operator can
+approve; as a *waiting* change, which proceeds by itself; or as a *problem*, which raises an alert.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from dnslb.decide.changes import held_changes, reasons
+from dnslb.decide.changes.record_diff import RRsetDifference
+from dnslb.decide.changes.record_type_conflicts import find_type_conflict
+from dnslb.decide.changes.rewrite_backoff import can_delay_repair
+from dnslb.decide.changes.withdrawals import exempt_addresses
+from dnslb.decide.changes.zone_plan import Differences, ZoneDraft
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.cname import CNAME
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.names import plain_name
+
+Rule = Callable[[ZoneDraft, Differences], Differences]
+"""Takes the differences of one name, at least one, and returns those that may proceed."""
+
+
+# ------------------------------- 1. Before the comparison with DNS. True leaves the name unchanged.
+
+
+def frozen(_: ZoneDraft, balancer: Balancer) -> bool:
+    """Skip a load balancer that is frozen (`safety.md` 4.8), or has not been evaluated yet."""
+    return balancer.frozen is not None or not balancer.decided
+
+
+def record_type(draft: ZoneDraft, balancer: Balancer) -> bool:
+    """Never convert address records to a CNAME, or the reverse (`safety.md` 3.3)."""
+    conflict = find_type_conflict(balancer.lb, draft.zone)
+    if conflict is None:
+        return False
+    if conflict.kind != "blocker":  # The readiness check has its own alert for a blocker.
+        draft.plan.problems.append(conflict)
+    draft.plan.unsynced_names.add(balancer.lb.name)
+    return True
+
+
+def cluster_upgrade(draft: ZoneDraft, balancer: Balancer) -> bool:
+    """Start managing a CNAME only when all members support that.
+
+    A CNAME that dnslb already manages keeps failing over while a member is rolled back or down.
+    """
+    lb, older = balancer.lb, draft.inputs.members_without_cname
+    if not (older and lb.policy.is_cname) or (lb.name, CNAME) in draft.inputs.decisions.owned:
+        return False
+    draft.plan.problems.append(reasons.UpgradeWait(RRsetKey(lb.name, CNAME), older))
+    draft.plan.unsynced_names.add(lb.name)
+    return True
+
+
+# ------------------------------------------------ 2. Before the guard: may dnslb make this change?
+
+
+def ownership(draft: ZoneDraft, different: Differences) -> Differences:
+    """Overwrite what someone else wrote only if a setting or an approval allows it.
+
+    Without that, the whole RRset stays as it is, including its failed addresses (`safety.md` 3.3).
+    """
+    return [
+        d
+        for d in different
+        if (_may_revert(draft, d) if d.ownership == "drifted" else _may_manage(draft, d))
+    ]
+
+
+def _may_manage(draft: ZoneDraft, d: RRsetDifference) -> bool:
+    """Return whether an RRset is new, is ours, or is unmanaged and may be adopted."""
+    if d.ownership == "unmanaged":
+        if d.balancer.desired.mirrors_dns and d.withdrawn.isdisjoint(d.balancer.operator_out):
+            # No address is known to be healthy, so only an override is a reason to adopt it.
+            return False
+        if not draft.inputs.settings.adopt_existing:
+            return _hold_unless_approved(draft, d, "first-contact")
+    if draft.inputs.operator.approvals:
+        # An adopted RRset counts as ours before it is written, and the write uses the approval.
+        id_ = held_changes.ownership_id("first-contact", draft.zone.name, d)
+        draft.use_approval(id_, d.key, d.withdrawn)
+    return True
+
+
+def _may_revert(draft: ZoneDraft, d: RRsetDifference) -> bool:
+    """Return whether the `drift` setting allows overwriting an external edit of our RRset now."""
+    plan, drift, mono = draft.plan, draft.inputs.settings.drift, draft.inputs.now.mono
+    draft.rewrites.note_drift(d.key, d.existing, mono)
+    if drift == "report":
+        plan.problems.append(reasons.ReportedEdit(d.key, d.before, d.wanted))
+        return False
+    if drift == "hold":
+        return _hold_unless_approved(draft, d, "drift")
+    # With "restore", repeated repairs back off, but a failover never waits (`safety.md` 3.15).
+    episode = draft.inputs.decisions.guard.episode(d.key)
+    held = episode.addresses if episode else frozenset()
+    if d.withdrawn & exempt_addresses(draft, d) or not can_delay_repair(d, held):
+        return True
+    plan.repairs.add(d.key)
+    repair_mono = draft.rewrites.next_repair_mono(d.key)
+    if mono < repair_mono:
+        plan.due_mono = min(plan.due_mono, repair_mono)
+    return mono >= repair_mono
+
+
+def _hold_unless_approved(
+    draft: ZoneDraft, d: RRsetDifference, kind: held_changes.HeldChangeKind
+) -> bool:
+    """Return whether exactly this change is approved; if it is not, hold it for approval."""
+    held = held_changes.held_for_ownership(kind, draft.zone.name, d, draft.describe)
+    is_approved = draft.use_approval(held.id, d.key, d.withdrawn)
+    if not is_approved:
+        draft.plan.held.append(held)
+    return is_approved
+
+
+def wildcard(draft: ZoneDraft, different: Differences) -> Differences:
+    """Hold the creation of a name that a wildcard answers for (`safety.md` 3.13)."""
+    key, lb = different[0].key, different[0].balancer.lb
+    if (shadowed := draft.zone.wildcards.get(lb.name)) is None:
+        return different
+    held = held_changes.held_for_wildcard(draft.zone.name, different, shadowed, draft.describe)
+    created = [d.key.rtype for d in different if d.wanted]
+    is_allowed = (
+        draft.use_approval(held.id, key, frozenset())
+        or (
+            draft.inputs.settings.adopt_existing
+            and shadowed.is_adoptable(plain_name(lb.name), created)
+        )
+        or _had_records(draft, lb)
+    )
+    if is_allowed:
+        return different
+    draft.plan.held.append(held)
+    return []
+
+
+def _had_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
+    """Return whether the name had records of ours, which may be restored without approval."""
+    decisions = draft.inputs.decisions
+    was_emptied = lb.policy.when_all_down == "none" and lb.name in decisions.emptied
+    return was_emptied or any((lb.name, rtype) in decisions.owned for rtype in lb.rtypes)
+
+
+def configuration(draft: ZoneDraft, different: Differences) -> Differences:
+    """Hold what only this leader's configuration would change, unless that is the active one.
+
+    The part of a difference that health or an override causes proceeds (`safety.md` 3.5).
+    """
+    active = draft.inputs.active_configuration
+    parts = [(active.allowed_part(whole), whole) for whole in different]
+    if reduced := [(part, whole) for part, whole in parts if part is not whole]:
+        held = held_changes.held_for_configuration(draft.zone.name, reduced, draft.describe)
+        draft.plan.held.append(held)
+    return [part for part, whole in parts if part is whole or part.has_changes]
+
+
+# ------------------------------------------------ 3. After the guard: how much may be written now?
+
+
+def stall(draft: ZoneDraft, different: Differences) -> Differences:
+    """After a long event loop stall, withdraw nothing until all endpoints are checked again.
+
+    Additions proceed, as do withdrawals by an override or with an approval (`safety.md` 3.2).
+    """
+    if not draft.inputs.blocks_withdrawals:
+        return different
+    parts = [d._replace(kept=d.withdrawn - draft.exempt[d.key]) for d in different]
+    for part, whole in zip(parts, different, strict=True):
+        if part.kept and (later := draft.to_change(whole, parts)):
+            draft.add_waiting(later, reasons.Stall(draft.inputs.settings))
+            draft.plan.is_stalled = True
+    return parts
+
+
+def withdrawal_limit(draft: ZoneDraft, different: Differences) -> Differences:
+    """Keep the addresses in DNS that the guard holds for approval (`safety.md` 4.4).
+
+    The rest of the difference proceeds: the additions, and the withdrawals within the limit.
+    `withdrawals.py` says which addresses count, and `WithdrawalGuard` which ones fit.
+    """
+    excess = draft.over_limit
+    return [d._replace(kept=excess[d.key]) if d.key in excess else d for d in different]
+
+
+def empty_name(draft: ZoneDraft, different: Differences) -> Differences:
+    """Never delete the last addresses of a name, unless ``when-all-down = "none"`` asks for it."""
+    allowed = []
+    for d in different:
+        if d.wanted or d.kept or draft.reason_to_delete(d, different):
+            allowed.append(d)
+        else:
+            draft.plan.problems.append(reasons.WouldEmpty(d.key))
+    return allowed
+
+
+def pause(draft: ZoneDraft, different: Differences) -> Differences:
+    """Write nothing for a paused name, not even the effect of an override (`safety.md` 4.3)."""
+    if (paused := draft.find_pause(different[0].key.name)) is None:
+        return different
+    for change in draft.to_changes(different):
+        draft.add_waiting(change, paused)
+    return []
+
+
+# --------------------------------------------------------------------------------------- The order
+
+BEFORE_COMPARISON = (frozen, record_type, cluster_upgrade)
+BEFORE_GUARD = (ownership, wildcard, configuration)
+AFTER_GUARD = (stall, withdrawal_limit, empty_name, pause)
+
+
+def apply_rules(rules: Iterable[Rule], draft: ZoneDraft, different: Differences) -> Differences:
+    """Pass one name's differences through ``rules`` in order, and return those that remain."""
+    for rule in rules:
+        different = different and rule(draft, different)
+    return different

@@ -1,0 +1,198 @@
+"""Submits the planned withdrawals to the guard, and lists those that it holds (`safety.md` 4.4).
+
+Every address that would leave DNS counts against the limit, whatever the cause: a failure, a better
+priority, an edit of the configuration, or the repair of an external edit. The exceptions are:
+
+- Exempt, and not counted: addresses that are drained or forced down, and approved withdrawals.
+- Counted, but held only by a limit of 0%: a CNAME switch, and the addresses of one failed site.
+- Not submitted at all: withdrawals during a pause, a stall or a dry run, since nothing is written.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Set as AbstractSet
+
+from dnslb.decide.changes.held_changes import held_for_withdrawal_limit, withdrawal_id
+from dnslb.decide.changes.record_diff import RRsetDifference
+from dnslb.decide.changes.zone_plan import KeptAddresses, PlanningInputs, ZoneDraft
+from dnslb.decide.guard.withdrawal_guard import HoldEpisode, Withdrawal
+from dnslb.decide.selection.site_failures import SiteLosses
+from dnslb.decide.state.store_client import WriteAheadState
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.dns.records import RRsetKey
+
+UNKNOWN_HEALTH_RULES = ("unknown", "frozen")
+"""The selection rules under which nothing is known about a name's health."""
+
+
+def exempt_addresses(draft: ZoneDraft, d: RRsetDifference) -> frozenset[str]:
+    """Return the addresses exempt from the withdrawal limit by an override or an approval."""
+    approved = (addresses for key, addresses in draft.plan.approvals.values() if key == d.key)
+    exempt = d.balancer.operator_out.union(*approved)
+    episode = draft.inputs.decisions.guard.episode(d.key)
+    if episode and (held := _held_addresses(d, episode, exempt)):
+        id_ = withdrawal_id(draft.zone.name, d.key, held, episode)
+        if draft.use_approval(id_, d.key, held):
+            return exempt | held
+    return exempt
+
+
+def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
+    """Return the request to the guard for the addresses that would leave an RRset."""
+    lb = d.balancer.lb
+    # Both address families count, because one may replace the other.
+    rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
+    published = sum(len(rrset.values) for rrset in rrsets if rrset)
+    share = lb.policy.max_withdraw
+    if lb.sources and d.unconfigured and len(d.balancer.desired.addresses) < published / 2:
+        # A discovery source that drops more than half of its addresses may be faulty, and the
+        # servers may all be healthy.
+        share = min(share, 0.5)
+    # A CNAME only switches to a healthy target, so DNS loses nothing, whereas holding the switch
+    # would leave all clients on the failed target. A limit of 0% still requires approval.
+    total_share = draft.inputs.settings.guard.max_withdraw_total
+    is_unlimited = lb.policy.is_cname and share > 0 and total_share > 0
+    return Withdrawal(
+        lb=lb.name,
+        key=d.key,
+        addresses=d.withdrawn,
+        exempt=draft.exempt[d.key],
+        unhealthy=d.balancer.unhealthy_addresses,
+        keeps_healthy=bool(d.balancer.living),
+        share=share,
+        unlimited=d.withdrawn if is_unlimited else frozenset(),
+        needs_failback=lb.policy.failback == "manual",
+        published=published,
+    )
+
+
+def is_guard_result_known(draft: ZoneDraft) -> bool:
+    """Return whether `apply_guard` can handle this zone's draft without those of other zones.
+
+    All zones share one withdrawal limit, so new withdrawals must be checked together.
+    """
+    inputs = draft.inputs
+    return _skips_guard(inputs) or _are_decided(draft.withdrawals, inputs)
+
+
+def _skips_guard(inputs: PlanningInputs) -> bool:
+    return inputs.blocks_withdrawals or inputs.settings.dry_run
+
+
+def _are_decided(withdrawals: Iterable[Withdrawal], inputs: PlanningInputs) -> bool:
+    guard, settings = inputs.decisions.guard, inputs.settings.guard
+    return all(guard.is_already_decided(w, settings, inputs.now) for w in withdrawals)
+
+
+def apply_guard(
+    drafts: Collection[ZoneDraft],
+    others: Iterable[Withdrawal],
+    zones: Mapping[str, ZoneState],
+    inputs: PlanningInputs,
+) -> Generator[None, None, KeptAddresses]:
+    """Apply the withdrawal limit to the drafts, and return the addresses that exceed it.
+
+    ``others`` has the withdrawals of zones whose plans will be drafted again later. ``zones`` has
+    all zones, because the global limit is a fraction of all published addresses.
+    """
+    kept: dict[RRsetKey, frozenset[str]] = {}
+    if _skips_guard(inputs):
+        return kept
+    withdrawals = [*others, *(w for draft in drafts for w in draft.withdrawals)]
+    guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
+    published: Counter[str] = Counter()
+    if not _are_decided(withdrawals, inputs):
+        if inputs.settings.site_sizes:
+            withdrawals = yield from _exempt_failed_site(withdrawals, inputs)
+        if guard.needs_counts(withdrawals, settings, now):
+            yield from _count_published(zones.values(), inputs.decisions, published)
+    yield from guard.apply_limits(withdrawals, published, settings, now, kept)
+    return kept
+
+
+def _exempt_failed_site(
+    withdrawals: list[Withdrawal], inputs: PlanningInputs
+) -> Generator[None, None, list[Withdrawal]]:
+    """Exempt the addresses of a single failed site from the withdrawal limit."""
+    guard, settings = inputs.decisions.guard, inputs.settings
+    losses = SiteLosses(settings, guard.failed_in_window(settings.guard, inputs.now))
+    for w in withdrawals:
+        losses.add((w.lb, address) for address in w.addresses - w.exempt)
+        yield
+    failed = losses.failed_site()
+    if failed is None:
+        return withdrawals
+    return [
+        w._replace(
+            unlimited=frozenset(a for a in w.addresses if settings.site_of((w.lb, a)) == failed)
+        )
+        if w.share > 0 and not w.unlimited
+        else w
+        for w in withdrawals
+    ]
+
+
+def _count_published(
+    zones: Iterable[ZoneState], decisions: WriteAheadState, published: Counter[str]
+) -> Iterator[None]:
+    """Fill ``published`` with the number of addresses in DNS for each name.
+
+    If a zone has not been read yet, or a name is hidden by another zone, the addresses that dnslb
+    last wrote are counted instead. This keeps the withdrawal limit independent of the order in
+    which zones are read.
+    """
+    unread: set[str] = set()
+    hidden: set[str] = set()
+    for zone in zones:
+        if not zone.revision:
+            unread.add(zone.name)
+        hidden |= zone.hidden | zone.came_from.keys()
+        for key, rrset in zone.rrsets.items():
+            published[key.name] += len(rrset.values)
+        yield
+    for key, owned in decisions.owned.items() if unread or hidden else ():
+        if owned.zone in unread or key.name in hidden:
+            published[key.name] += len(owned.values)
+            yield
+
+
+def list_held_withdrawals(draft: ZoneDraft) -> None:
+    """Add the withdrawals that exceed the withdrawal limit to the plan's held changes.
+
+    A withdrawal stays in this list even while an event loop stall, a pause or unknown health would
+    delay it anyway, because alerts and open approval dialogs depend on the list.
+    """
+    zone, inputs = draft.zone, draft.inputs
+    if inputs.settings.dry_run or not inputs.decisions.guard.episodes:
+        return
+    by_key = {d.key: d for different in draft.different for d in different}
+    for balancer, key in draft.rrset_keys():
+        episode, existing = inputs.decisions.guard.episode(key), zone.rrsets.get(key)
+        if episode is None or existing is None:
+            continue
+        d = by_key.get(key) or RRsetDifference(
+            balancer, key, existing, existing.values, existing.ttl, "ours", None
+        )
+        if addresses := _held_addresses(d, episode, draft.exempt.get(key, balancer.operator_out)):
+            held = held_for_withdrawal_limit(
+                zone.name, d, addresses, episode, inputs.now, draft.describe
+            )
+            if not inputs.is_approved(held.id):
+                draft.plan.held.append(held)
+                draft.plan.unsynced_names.add(key.name)
+
+
+def _held_addresses(
+    d: RRsetDifference, episode: HoldEpisode, exempt: AbstractSet[str]
+) -> frozenset[str]:
+    """Return the addresses that a held withdrawal covers.
+
+    These are the held addresses that should still be withdrawn, plus those whose health has become
+    unknown. The latter are included because an approval refers to a hash of this set, which must
+    not change just because an agent stops reporting.
+    """
+    waiting = episode.addresses.intersection(d.before) - exempt
+    if d.balancer.desired.rule in UNKNOWN_HEALTH_RULES:
+        return frozenset(waiting)
+    return frozenset(waiting & (d.withdrawn | d.balancer.unsure))

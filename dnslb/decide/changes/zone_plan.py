@@ -1,0 +1,150 @@
+"""A zone's plan, its inputs, and the draft in which the planner and its rules build it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+
+from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.changes.reasons import Deletion, Describe, Problem, Reason, Update
+from dnslb.decide.changes.record_diff import RRsetDifference
+from dnslb.decide.changes.rewrite_backoff import RepairBackoff
+from dnslb.decide.guard.withdrawal_guard import Withdrawal, is_approved
+from dnslb.decide.selection.balancer import Balancer, find_pause
+from dnslb.decide.state.active_config import ActiveConfiguration
+from dnslb.decide.state.store_client import WriteAheadState
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import Change, RRset, RRsetKey
+from dnslb.model.operator_commands import OperatorState, Pause
+from dnslb.model.state.decision_settings import Settings
+
+Differences = list[RRsetDifference]
+"""The RRsets of one DNS name that differ from their desired state."""
+KeptAddresses = Mapping[RRsetKey, frozenset[str]]
+"""The addresses that each RRset must keep for now, because they exceed the withdrawal limit."""
+
+
+@dataclass(slots=True)
+class ZonePlan:
+    """The result of planning one zone."""
+
+    changes: list[Change] = field(default_factory=list)
+    """The changes that may be written now."""
+    waiting: list[tuple[Change, str]] = field(default_factory=list)
+    """The changes that wait for the end of a stall or a pause, each with the reason."""
+    is_stalled: bool = False
+    """Whether any change in ``waiting`` waits because of a stall."""
+    held: list[HeldChange] = field(default_factory=list)
+    """The changes that need an operator's approval."""
+    problems: list[Problem] = field(default_factory=list)
+    """What the operator must be alerted to, mostly names that are left unchanged."""
+    approvals: dict[str, tuple[RRsetKey, frozenset[str]]] = field(default_factory=dict)
+    """The approvals that writing ``changes`` consumes: the RRset and addresses for each id."""
+    unsynced_names: set[str] = field(default_factory=set)
+    """The names that differ from their desired state, or must be planned again."""
+    deleted_names: list[str] = field(default_factory=list)
+    """The released names whose requested deletion is complete."""
+    due_mono: float = float("inf")
+    """When to plan the zone again even if nothing changes."""
+    repairs: set[RRsetKey] = field(default_factory=set)
+    """The RRsets whose change only reverts an external edit, and so may be delayed."""
+
+
+@dataclass(frozen=True, slots=True)
+class PlanningInputs:
+    """The inputs that all zone plans of one pass share."""
+
+    decisions: WriteAheadState
+    operator: OperatorState
+    settings: Settings
+    active_configuration: ActiveConfiguration
+    blocks_withdrawals: bool
+    """Whether the agents have yet to check all endpoints again after an event loop stall."""
+    now: Now
+    members_without_cname: tuple[str, ...] = ()
+    """The cluster members that are not known to support CNAME targets."""
+
+    def is_approved(self, id_: str) -> bool:
+        return is_approved(self.operator, id_, self.now)
+
+
+@dataclass(slots=True)
+class ZoneDraft:
+    """One zone while it is being planned."""
+
+    zone: ZoneState
+    balancers: list[Balancer]
+    """The load balancers to compare with DNS, sorted by name."""
+    inputs: PlanningInputs
+    rewrites: RepairBackoff
+    describe: Describe
+    plan: ZonePlan = field(default_factory=ZonePlan)
+    different: list[Differences] = field(default_factory=list)
+    """For each name, the differences that passed the rules before the guard."""
+    exempt: dict[RRsetKey, frozenset[str]] = field(default_factory=dict)
+    """For each of those RRsets, the addresses that are exempt from the withdrawal limit."""
+    withdrawals: list[Withdrawal] = field(default_factory=list)
+    """What the guard has to check."""
+    over_limit: KeptAddresses = field(default_factory=dict)
+    """The guard's result."""
+
+    def rrset_keys(self) -> Iterator[tuple[Balancer, RRsetKey]]:
+        """Yield each RRset that the load balancers manage, whether or not it exists."""
+        return ((b, RRsetKey(b.lb.name, rtype)) for b in self.balancers for rtype in b.lb.rtypes)
+
+    def find_pause(self, name: str) -> Pause | None:
+        """Return the pause of a name, of its zone, of its provider or of everything, if any."""
+        if not (pauses := self.inputs.operator.pauses):
+            return None
+        zone = self.zone.name
+        return find_pause(pauses, zone, name, self.inputs.settings.provider_of(zone).name)
+
+    def use_approval(self, id_: str, key: RRsetKey, addresses: frozenset[str]) -> bool:
+        """Return whether a held change is approved; if so, the write will consume the approval."""
+        if is_approved := self.inputs.is_approved(id_):
+            self.plan.approvals[id_] = (key, addresses)
+        return is_approved
+
+    def add_waiting(self, change: Change, reason: Reason) -> None:
+        self.plan.waiting.append((change, self.describe(reason)))
+
+    def reason_to_delete(self, d: RRsetDifference, different: Differences) -> Deletion | None:
+        """Return why an RRset may be deleted, or None. ``different`` covers the whole name."""
+        desired = d.balancer.desired
+        other = RRsetKey(d.key.name, "A" if d.key.rtype == "AAAA" else "AAAA")
+        if changed := next((one for one in different if one.key == other), None):
+            has_other_family = bool(changed.wanted or changed.kept)
+        else:
+            values = rrset.values if (rrset := self.zone.rrsets.get(other)) else ()
+            has_other_family = not set(values).isdisjoint(desired.addresses)
+        if has_other_family:
+            return Deletion("other-family", d.key.name)
+        return Deletion("when-all-down") if desired.rule == "none" else None
+
+    def to_change(self, d: RRsetDifference, different: Differences) -> Change | None:
+        """Return the change that writes ``d.after``, or None if the RRset stays as it is."""
+        values, after, empties_because = d.after, None, None
+        if values:
+            after = RRset(d.key, d.ttl, values)
+        elif deletion := self.reason_to_delete(d, different):
+            empties_because = self.describe(deletion)
+        else:
+            return None
+        if after == d.existing:
+            return None
+        if after is not None and d.asked_ttl is not None:
+            # Request the configured TTL again, since the provider may accept it by now.
+            after = RRset(d.key, d.asked_ttl, values)
+        changed = frozenset(values).symmetric_difference(d.before)
+        update = Update(
+            d, [v for v in values if v in changed], [v for v in d.before if v in changed]
+        )
+        return Change(d.key, d.existing, after, self.describe(update), d.cause, empties_because)
+
+    def to_changes(self, different: Differences) -> Iterator[Change]:
+        """Yield the changes of one name, with the provider's attributes that new records need."""
+        remembered = self.inputs.decisions.remembered
+        for d in different:
+            if change := self.to_change(d, different):
+                yield remembered.complete(change, self.zone, d.balancer.lb.policy.proxied)

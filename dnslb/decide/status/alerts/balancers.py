@@ -1,0 +1,140 @@
+"""Builds the alerts about the health and configuration of load balancers and sites."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from dnslb.advice.config_warnings import find_config_warnings
+from dnslb.advice.long_ttl import long_ttl
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import join_limited, plural
+from dnslb.decide.status import explanations
+from dnslb.model.balancers.loadbalancer import share_of
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import LoadBalancerView, Severity, SiteView, StatusAlert
+
+
+def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[StatusAlert]:
+    """Return the alerts about the health and configuration of one load balancer."""
+    next_step = f"dnslbctl why {view.name}"
+    lb = settings.by_name.get(view.name)
+    if view.frozen is not None:
+        step = "run dnslbctl reload to retry, and report this as a bug in dnslb"
+        if lb is not None and lb.fault:
+            step = "fix the configuration, then run dnslbctl reload"
+        text = f"{view.name} cannot fail over, because dnslb has stopped updating it: {view.frozen}"
+        return [StatusAlert.new("critical", Kind.FROZEN, view.name, text, step)]
+    rows = []
+    if lb is not None and settings.providers:
+        found = find_config_warnings(lb, view.desired, settings.by_name)
+        rows += [
+            StatusAlert.new("warning", one.kind, view.name, one.sentence, one.mend) for one in found
+        ]
+        ttl_min = settings.provider_of(view.name).capabilities.ttl_min
+        ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
+        # An external edit that dnslb is about to revert neither raises nor resolves this alert.
+        is_reverted = lb.policy.keeps_ttl and settings.drift == "restore"
+        ttl = (view.owned_ttl if is_reverted else None) or view.ttl
+        if view.published and (slow := long_ttl(view.name, lb.policy, ttl, ttl_min)):
+            rows.append(StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend))
+    if view.state == "down":
+        text = f"{view.name} is down: {_describe_all_down(view)}"
+        rows.append(StatusAlert.new("critical", Kind.ALL_DOWN, view.name, text, next_step))
+    elif view.unserved:
+        pass  # DNS does not serve this name's records, and the zone's alert already explains why.
+    elif view.state == "unknown":
+        text = f"{view.name}: {view.sentence}"
+        severity: Severity = "info" if view.is_new else "warning"
+        rows.append(StatusAlert.new(severity, Kind.UNKNOWN, view.name, text, next_step))
+    elif view.state == "degraded":
+        text = f"{view.name} is degraded: {view.living} of {view.total} endpoints healthy"
+        if isinstance(least := settings.warn_below, float):
+            least = share_of(least, view.total)
+        severity = "warning" if 0 < view.dead > view.total - least else "info"
+        rows.append(StatusAlert.new(severity, Kind.DEGRADED, view.name, text, next_step))
+    if view.families_lost:
+        family = " and ".join(view.families_lost)
+        text = f"{view.name}: all {family} addresses are down, so it has no {family} record in DNS"
+        rows.append(StatusAlert.new("warning", Kind.FAMILY_DOWN, view.name, text, next_step))
+    if view.ignored_cordons:
+        step = "before you evict pods or shut down the node, uncordon or add another node"
+        text = f"{view.name}: {view.ignored_cordons}"
+        rows.append(StatusAlert.new("warning", Kind.CORDON_IGNORED, view.name, text, step))
+    if view.awaited:
+        shown = join_limited(view.awaited, 3)
+        text = (
+            f"{view.name}: waiting for health check results for {shown}; until then, the old "
+            "addresses that were removed from the configuration stay in DNS"
+        )
+        step = "check that the agents have the same configuration and can reach the new address"
+        rows.append(StatusAlert.new("warning", Kind.AWAITED, view.name, text, step))
+    if view.disputed and view.state != "unknown":
+        names = join_limited(view.disputed, 3)
+        text = (
+            f"{view.name}: the agents disagree on the health of {names} (no majority), so DNS is "
+            "unchanged"
+        )
+        rows.append(StatusAlert.new("info", Kind.DISAGREEMENT, view.name, text, next_step))
+    return rows
+
+
+def _describe_all_down(view: LoadBalancerView) -> str:
+    """Say why a name is down, and what DNS has for it."""
+    if view.unserved:
+        return "no endpoint is healthy"
+    published, desired = set(view.published or ()), set(view.desired)
+    # The sentence already says what DNS has if that is nothing, or exactly what is kept.
+    if published == desired and (view.rule == "keep" or not published):
+        return view.sentence
+    if view.rule == "keep" and view.published and published < desired:
+        # The sentence describes a write that is still pending.
+        shown = join_limited(view.published, 3)
+        stay = "stays" if len(published) == 1 else "stay"
+        return f"no endpoint is healthy; {shown} {stay} in DNS as a last resort"
+    return view.sentence + published_suffix(view)
+
+
+def published_suffix(view: LoadBalancerView) -> str:
+    """Return a closing clause on what DNS has for a name that is down, or "" if that is unknown."""
+    if view.published is None or view.unserved:
+        return ""
+    if not view.published:
+        return "; the name has no record of its own in DNS"
+    shown = join_limited(view.published)
+    if set(view.published) != set(view.desired):
+        return f"; until the update is written, DNS has {shown}"
+    return f"; DNS {'still' if view.rule == 'keep' else 'now'} has {shown}"
+
+
+def check_detection_alert(name: str, sentence: str, next_step: str) -> StatusAlert:
+    """Return the alert for a problem with the auto-detected check of a name."""
+    return StatusAlert.new("warning", Kind.VISITORS, name, sentence, next_step)
+
+
+def disagreements_alert(names: int) -> StatusAlert:
+    """Return the summary alert for several load balancers on which the agents disagree."""
+    text = (
+        f"the agents disagree on the health of endpoints in {names} load balancers (no majority), "
+        "so those endpoints' records are unchanged"
+    )
+    return StatusAlert.new("info", Kind.DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
+
+
+def site_alerts(sites: Iterable[SiteView]) -> list[StatusAlert]:
+    """Return an alert for each site that is down, degraded or overridden."""
+    rows = []
+    for name, names, counts, override in sites:
+        where = plural(names, "name")
+        if counts.dead == counts.total:
+            text = f"site {name} is down: none of its addresses is healthy, which affects {where}"
+            step = "check the site, and the network path from the agents to it"
+            rows.append(StatusAlert.new("warning", Kind.SITE_DOWN, name, text, step))
+        elif override is not None:
+            text = f"site {name} is {explanations.describe_override(override)}"
+            step = f"dnslbctl clear {override.endpoint}"
+            rows.append(StatusAlert.new("info", Kind.SITE_OVERRIDDEN, name, text, step))
+        elif counts.dead:
+            text = f"site {name} is degraded: {counts.dead} of {counts.total} addresses down"
+            step = f"dnslbctl endpoints --site {name} --state down"
+            rows.append(StatusAlert.new("info", Kind.SITE_DEGRADED, name, text, step))
+    return rows

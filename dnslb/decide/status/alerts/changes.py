@@ -1,0 +1,248 @@
+"""Builds the alerts about records: held changes, external edits and the planner's problems."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from dnslb.api import legacy_text
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import join_limited
+from dnslb.decide.changes import reasons
+from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.status.explanations import (
+    describe_external_edit,
+    describe_pause,
+    describe_pending_failback,
+    format_time,
+)
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.model.balancers.site_names import to_subject
+from dnslb.model.cname import APEX_ADVICE
+from dnslb.model.current_time import Now
+from dnslb.model.operator_commands import OperatorState
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import DRIFT_RESTORED, AlertFacts, ChangeView, Severity, StatusAlert
+
+SINGLE_NAME_KINDS = frozenset({Kind.CNAME, Kind.DRIFT, Kind.RIVAL_WRITER, Kind.WOULD_EMPTY})
+"""The alert kinds that explain why the planner leaves one name unchanged."""
+_REVERT_ALERT_S = 3600.0
+"""How long an alert stays listed after dnslb has reverted an external change."""
+_IS_CNAME = "is a CNAME to {} and cannot have address records"
+_REPLACE_CNAME = "replace the CNAME with address records, or remove the name from the configuration"
+_REPLACE_ADDRESSES = (
+    'replace the address records with a CNAME to one of the targets, or remove record = "CNAME"'
+)
+_TYPE_CONFLICTS = {
+    "cname": (
+        _IS_CNAME,
+        f'{_REPLACE_CNAME}; to fail over between host names instead, set record = "CNAME"',
+    ),
+    "unusual-cname": (_IS_CNAME, _REPLACE_CNAME),
+    "apex": ("is the apex of its zone, where a CNAME is not allowed", APEX_ADVICE),
+    "addresses": (
+        "is configured as a CNAME but has address records",
+        _REPLACE_ADDRESSES,
+    ),
+    "alias": (
+        "is a provider-specific alias for {}, not a plain CNAME record",
+        "replace the alias with a plain CNAME, or remove the name from the configuration",
+    ),
+}
+"""The description and the next step for each kind of `TypeConflict` that raises an alert."""
+
+
+def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> list[StatusAlert]:
+    """Return one alert for each held change.
+
+    Addresses that await manual failback share one alert per site or, without a site, per name.
+    """
+    rows = []
+    returning: dict[str, set[str]] = {}
+    for question in questions:
+        id_, change = question.id, question.change
+        facts = AlertFacts(held=(id_,), shown_subject=question.lb)
+        if question.dropped_by is not None:
+            text = (
+                f"{question.dropped_by} rejected change {id_} to {change.key}, which would have "
+                f"{_describe_effect(change)}"
+            )
+            step = f"to apply it after all, run {legacy_text.approve_step([id_])}"
+            rows.append(StatusAlert.new("info", Kind.DROPPED, id_, text, step, facts))
+            continue
+        if question.kind == "return":
+            for address in question.addresses:
+                site = settings.site_of((question.lb, address))
+                subject = to_subject(site) if site else question.lb
+                returning.setdefault(subject, set()).add(address)
+            continue
+        severity: Severity = "critical" if question.kind == "withdrawal" else "warning"
+        step = legacy_text.approve_step([id_], f"or dnslbctl drop {id_} to reject it")
+        if question.kind == "configuration":
+            step = (
+                "give all Raft voters the same configuration and reload them; to apply this "
+                f"change anyway, run {step}"
+            )
+        elif question.kind == "wildcard":
+            step = (
+                f"add explicit records for anything that still needs the wildcard, then run {step}"
+            )
+        rows.append(
+            StatusAlert.new(
+                severity, Kind(f"held-{question.kind}"), id_, change.reason, step, facts
+            )
+        )
+    for subject, addresses in returning.items():
+        text = f"{subject}: {describe_pending_failback(sorted(addresses))}"
+        step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to reject it")
+        facts = AlertFacts(held=(subject,))
+        rows.append(StatusAlert.new("warning", Kind.HELD_RETURN, subject, text, step, facts))
+    return rows
+
+
+def _describe_effect(change: ChangeView) -> str:
+    """Describe what a change does, with past participles, e.g. ``withdrawn 192.0.2.1``."""
+    before, after = set(change.before), set(change.after)
+    parts = [
+        f"{verb} {join_limited(sorted(addresses))}"
+        for verb, addresses in (("added", after - before), ("withdrawn", before - after))
+        if addresses
+    ]
+    return " and ".join(parts) or f"set the TTL to {change.ttl}"
+
+
+def released_name_alerts(
+    names: Iterable[str], operator: OperatorState, zones: ZoneRegistry
+) -> list[StatusAlert]:
+    """Return an alert for each name that has records of ours but is no longer configured."""
+    rows = []
+    for name in names:
+        # Another instance with the same owner id may manage this name, because the ownership marker
+        # lists its names too. The advice therefore warns against deleting records that are still in
+        # use.
+        text = (
+            f"{name} is not in the configuration, but dnslb still owns its records; they stay in "
+            "DNS without failover"
+        )
+        step = (
+            "if that is a mistake, restore the name and run dnslbctl reload; otherwise run "
+            f"dnslbctl release {name} to give up ownership and keep the records; if no other "
+            "dnslb manages them, you can add --delete to remove them"
+        )
+        if zones.published(name) == ():
+            text = (
+                f"{name} is not in the configuration, but dnslb still owns the name; it has no "
+                "addresses in DNS"
+            )
+            step = f"to give up ownership and clear this alert, run dnslbctl release {name}"
+        if (order := operator.deletions.get(name)) is not None:
+            text = (
+                f"{order.by} requested deletion of the records of {name}, but they have not "
+                "been deleted yet"
+            )
+            step = (
+                "to cancel the deletion (for example, if the zone no longer exists), run dnslbctl "
+                f"release {name}"
+            )
+        rows.append(StatusAlert.new("warning", Kind.RELEASED, name, text, step))
+    return rows
+
+
+def reverted_drift_alerts(
+    restored: Iterable[ChangeView], held: Mapping[str, HeldChange], settings: Settings, now: Now
+) -> list[StatusAlert]:
+    """Return an alert for each RRset where dnslb reverted an external change recently.
+
+    The alert stays for `_REVERT_ALERT_S`, so that operators who were not watching still see it.
+    ``held`` has the held changes by id.
+    """
+    rows: dict[str, StatusAlert] = {}
+    for change in restored:
+        assert change.applied_wall is not None
+        if (
+            now.wall - change.applied_wall < _REVERT_ALERT_S
+            and (key := str(change.key)) not in rows
+        ):
+            edit = describe_external_edit(change.before, change.after, is_past=True)
+            at = format_time(change.applied_wall)
+            text = f"{key} was changed outside dnslb{edit}; dnslb restored it at {at}"
+            if left := _foreign_addresses_left(change, held.values(), settings):
+                text = (
+                    f"{key} was changed outside dnslb{edit}; dnslb partly restored it at {at}, but "
+                    f"does not remove {join_limited(left)} without approval"
+                )
+            step = "find out what changed it; make permanent changes in dnslb's configuration"
+            rows[key] = StatusAlert.new("info", DRIFT_RESTORED, key, text, step)
+    return list(rows.values())
+
+
+def _foreign_addresses_left(
+    change: ChangeView, held: Iterable[HeldChange], settings: Settings
+) -> list[str]:
+    """Return the externally added addresses that a restore kept because their removal is held."""
+    lb = settings.by_name.get(change.key.name)
+    configured = {one.address for one in lb.endpoints} if lb is not None else set()
+    if not (kept := set(change.before).intersection(change.after) - configured):
+        return []
+    return sorted({a for one in held if one.change.key == change.key for a in one.addresses & kept})
+
+
+def problem_alert(problem: reasons.Problem) -> StatusAlert:
+    """Return the alert for a problem that the planner found."""
+    match problem:
+        case reasons.TypeConflict(key, conflict, target):
+            text, step = _TYPE_CONFLICTS[conflict]
+            text = f"{key.name} {text.format(target)}, so dnslb does not update it"
+            return StatusAlert.new("critical", Kind.CNAME, key.name, text, step)
+        case reasons.UpgradeWait(key, members):
+            kind, subject, older = Kind.CNAME, key.name, join_limited(members)
+            text = (
+                f"dnslb does not update {key.name} until all members support CNAME targets (dnslb "
+                f"0.4.0 or newer). These members are older or unreachable: {older}"
+            )
+            step = f"upgrade or start dnslb on {older}; dnslbctl members shows each version"
+        case reasons.ReportedEdit(key, found, wanted):
+            kind, subject = Kind.DRIFT, str(key)
+            text = (
+                f"{key} was changed outside dnslb{describe_external_edit(found, wanted)}. It "
+                f"should be {join_limited(wanted)}, but dnslb does not restore it (drift = report)"
+            )
+            step = (
+                "fix the record manually, or set drift = restore so that dnslb reverts such changes"
+            )
+        case reasons.CompetingWriter(key):
+            kind, subject, (how, then) = Kind.RIVAL_WRITER, str(key), _describe_repairs(problem)
+            text = f"another writer keeps changing {key}; dnslb {how}"
+            step = (
+                f"find and stop the other writer, then {then}; if both must keep running, remove "
+                "the name from the configuration of one of them"
+            )
+        case reasons.WouldEmpty(key):
+            kind, subject, step = Kind.WOULD_EMPTY, str(key), f"dnslbctl why {key.name}"
+            text = (
+                f"dnslb did not update {key}, because that would leave the name without any address"
+            )
+        case reasons.NotDeleted(key, found):
+            kind, subject = Kind.DRIFT, str(key)
+            text = (
+                f"{key} was not deleted despite your request, because it was changed outside dnslb "
+                f"and now contains {join_limited(found)}"
+            )
+            step = f"delete it manually, or run dnslbctl release {key.name} to keep it"
+        case reasons.UnsafePlan(zone, error):
+            kind, subject = Kind.PLAN_REFUSED, zone
+            text = (
+                f"the DNS update was not sent because it failed an internal safety check: {error}"
+            )
+            step = "run dnslbctl reload to retry, and report this as a bug in dnslb"
+    return StatusAlert.new("warning", kind, subject, text, step)
+
+
+def _describe_repairs(problem: reasons.CompetingWriter) -> tuple[str, str]:
+    """Say whether dnslb restores a contested RRset, and how to make it do so at once."""
+    if problem.is_dry_run:
+        return "does not restore it in a dry run", "restart without --dry-run"
+    if (pause := problem.pause) is not None:
+        how = f"does not restore it while updates are {describe_pause(pause)}"
+        return how, f"run dnslbctl resume {pause.scope}".strip()
+    how = "restores it each time, but waits up to 5 minutes between attempts"
+    return f"{how}, which can delay failover", "run dnslbctl sync"

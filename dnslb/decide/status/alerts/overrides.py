@@ -1,0 +1,83 @@
+"""Builds the alerts about pauses, and about overrides that expire soon or may be forgotten."""
+
+from __future__ import annotations
+
+import shlex
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.decide.status import explanations
+from dnslb.model.current_time import Now
+from dnslb.model.operator_commands import OperatorState, Override, Pause
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import AlertFacts, Severity, StatusAlert
+
+_NO_EXPIRY_WARNING_S = 3600.0
+"""An override or pause without an expiry becomes a warning after this many seconds."""
+_NO_EXPIRY_DRAIN_WARNING_S = 7 * 86400.0
+"""A drain without an expiry becomes a warning only after a week, since long drains are normal."""
+_EXPIRY_WARNING_SHARE = 0.1
+_EXPIRY_WARNING_S_MIN, _EXPIRY_WARNING_S_MAX = 45.0, 3600.0
+"""The shortest and the longest time before an override's expiry during which an alert warns of it.
+
+The warning lasts for the final tenth of the override's duration, up to the maximum. If that tenth
+is less than the minimum, there is no warning: nobody could act in time, and the operator who set so
+short an override still remembers it.
+"""
+
+
+def override_and_pause_alerts(
+    operator: OperatorState, settings: Settings, now: Now
+) -> list[StatusAlert]:
+    """Return alerts for all pauses, and for overrides that expire soon or may be forgotten."""
+    rows = []
+    for pause in operator.pauses.values():
+        where = pause.scope or "everything"
+        scope = f" for {pause.scope}" if pause.scope else ""
+        text = f"DNS updates{scope} are {explanations.describe_pause(pause)}"
+        endless = pause.expires_wall is None and now.wall >= _warning_time_wall(pause)
+        severity: Severity = "warning" if endless else "info"
+        step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
+        rows.append(StatusAlert.new(severity, Kind.PAUSED, where, text, step))
+    for override in operator.overrides.values():
+        warning_wall = _warning_time_wall(override)
+        # A short override gets no warning, not even between its expiry and its removal.
+        if now.wall < warning_wall or warning_wall == override.expires_wall:
+            continue
+        where = f" in {override.lb}" if override.lb else ""
+        shown = settings.display_name(override.lb, override.endpoint)
+        text = f"{shown}{where} is {explanations.describe_override(override)}"
+        facts = AlertFacts(name=settings.unambiguous_name(override.lb) if override.lb else "")
+        only = f" --lb {facts.name}" if facts.name else ""
+        subject = shlex.quote(override.endpoint)
+        if override.expires_wall is None:
+            kind, text = Kind(f"endless-{override.kind}"), f"{text}; this override has no expiry"
+            step = f"dnslbctl{only} clear {subject}"
+        else:
+            kind, text = Kind(f"ending-{override.kind}"), f"{text}; this override expires soon"
+            step = (
+                f"to extend the override, run dnslbctl{only} {override.kind} {subject} "
+                "--reason TEXT --for 1h"
+            )
+        rows.append(StatusAlert.new("warning", kind, override.endpoint, text, step, facts))
+    return rows
+
+
+def _warning_time_wall(order: Override | Pause) -> float:
+    """Return the wall-clock time at which an override or pause starts to raise a warning.
+
+    That is shortly before it expires or, if it has no expiry, once it has been active for so long
+    that it may have been forgotten.
+    """
+    if order.expires_wall is not None:
+        length_s = order.expires_wall - order.created_wall
+        notice_s = min(_EXPIRY_WARNING_S_MAX, _EXPIRY_WARNING_SHARE * length_s)
+        return order.expires_wall - (notice_s if notice_s >= _EXPIRY_WARNING_S_MIN else 0.0)
+    is_drain = isinstance(order, Override) and order.kind == "drain"
+    return order.created_wall + (_NO_EXPIRY_DRAIN_WARNING_S if is_drain else _NO_EXPIRY_WARNING_S)
+
+
+def next_override_warning_s(operator: OperatorState, now: Now) -> float | None:
+    """Return the seconds until the next override or pause becomes a warning, or None."""
+    orders: list[Override | Pause] = [*operator.overrides.values(), *operator.pauses.values()]
+    waits = [_warning_time_wall(order) - now.wall for order in orders]
+    return min((wait for wait in waits if wait > 0), default=None)

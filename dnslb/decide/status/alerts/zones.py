@@ -1,0 +1,185 @@
+"""Builds the alerts about zones: provider failures, missing zones and lagging name servers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import join_limited
+from dnslb.decide.status import explanations
+from dnslb.decide.status.alerts.root_causes import provider_alert_subject
+from dnslb.decide.zones.failure_backoff import FailureStreak
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.current_time import Now
+from dnslb.model.state.decision_settings import ProviderSettings, Settings
+from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity, StatusAlert
+
+_ZONE_CRITICAL_AFTER_S = 15.0
+"""A provider failure that lasts this many seconds becomes critical, since no name in the zone can
+fail over. The delay only allows for the retries after a transient error.
+"""
+
+
+def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[StatusAlert]:
+    """Return the alert for a zone that cannot be read or written, if it is failing."""
+    trouble = zone.current_failure
+    if trouble is None:
+        return []
+    where = f" at {provider}" if provider else ""
+    text = f"zone {zone.name}{where}: {trouble.error}"
+    if zone.refused_names:  # The error starts with these names.
+        text = f"in zone {zone.name}{where}, dnslb cannot update {trouble.error}"
+    elif trouble.silent_server:
+        text = f"cannot update {text}"
+    elif not where and trouble.error.startswith(f"{zone.name} "):
+        text = f"zone {trouble.error}"
+    elif zone.read_trouble and not zone.fence_trouble:
+        text = f"cannot read {text}"
+    if zone.came_from:
+        name, before = min(zone.came_from.items())
+        text = (
+            f"{name} has moved from zone {before} to zone {zone.name}, so its old records are "
+            f"no longer served, and dnslb cannot update the new zone: {trouble.error}"
+        )
+    step, facts = _retry_step(trouble, shows_count=True), _facts_of(trouble)
+    if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
+        # The readiness check words the same refusal differently. Its wording links the two alerts.
+        facts = facts._replace(provider_error=blocker.cause)
+    return [
+        StatusAlert.new(_severity([trouble], now), Kind.ZONE_ERROR, zone.name, text, step, facts)
+    ]
+
+
+def _retry_step(trouble: FailureStreak, *, shows_count: bool = False) -> str:
+    """Return the next step for a provider failure, whose own text usually gives the fix."""
+    if trouble.next_step:
+        return trouble.next_step
+    count = f" (failed {trouble.failures} times)" if shows_count and trouble.failures > 1 else ""
+    if trouble.is_refusal:
+        return (
+            "fix the cause, then run dnslbctl sync, or dnslbctl reload if you changed the "
+            f"configuration{count}"
+        )
+    if trouble.silent_server:
+        return (
+            f"restore access to the DNS server at {trouble.silent_server}; dnslb keeps "
+            f"retrying{count}, and dnslbctl sync retries at once"
+        )
+    return (
+        f"dnslb keeps retrying{count}; once the cause is fixed, run dnslbctl sync to retry at once"
+    )
+
+
+def _facts_of(trouble: FailureStreak) -> AlertFacts:
+    return AlertFacts(server=trouble.silent_server, provider_error=trouble.error)
+
+
+def provider_failure_alerts(
+    failing: Mapping[str, Mapping[str, FailureStreak]], now: Now
+) -> list[StatusAlert]:
+    """Return one summary alert for each provider that has several failing zones."""
+    rows = []
+    for provider, zones in failing.items():
+        if len(zones) > 1:
+            name, oldest = next(iter(zones.items()))
+            where = f" at {provider}" if provider else ""
+            text = f"{len(zones)} zones{where} cannot be read or written"
+            if any(other.error != oldest.error for other in zones.values()):
+                text = f"{len(zones)} zones{where} have errors; the first to fail was {name}"
+            text += f": {oldest.error}"
+            severity, facts = _severity([oldest], now), _facts_of(oldest)
+            rows.append(
+                StatusAlert.new(
+                    severity,
+                    Kind.ZONE_ERRORS,
+                    provider_alert_subject(provider),
+                    text,
+                    _retry_step(oldest),
+                    facts,
+                )
+            )
+    return rows
+
+
+def escalates_in_s(zone: ZoneState, now: Now) -> float:
+    """Return the seconds until a failing zone's alert becomes critical.
+
+    The result is 0 or negative if the alert is already critical, or if the zone is not failing.
+    """
+    trouble = zone.current_failure
+    return 0.0 if trouble is None else trouble.since_wall + _ZONE_CRITICAL_AFTER_S - now.wall
+
+
+def propagation_alerts(
+    zone: ZoneState, provider: str, *, outdated_only: bool = False
+) -> list[StatusAlert]:
+    """Return alerts for a zone's overdue name servers, and for a zone that cannot be verified.
+
+    ``outdated_only`` leaves out the servers that do not respond, or need no action.
+    """
+    rows = [
+        StatusAlert.new(
+            "warning" if lag.is_fault else "info",
+            Kind.NOT_PUBLISHED,
+            f"{zone.name} at {lag.server}",
+            explanations.describe_lag(zone.name, lag),
+            explanations.lag_next_step(lag, provider),
+            # The zone's own error reports a rejected key too.
+            AlertFacts(causes=((Kind.ZONE_ERROR, zone.name),))
+            if lag.rcode == explanations.RCODE_KEY_REFUSED
+            else NO_FACTS,
+        )
+        for lag in zone.lagging
+        if lag.overdue and not (outdated_only and (lag.silent or not lag.is_fault))
+    ]
+    if zone.unverified is not None:
+        text = (
+            f"cannot verify that changes to zone {zone.name} reach the name servers: "
+            f"{zone.unverified}"
+        )
+        step = (
+            "list the name servers to query in verify-servers, or set it to off to disable "
+            "verification"
+        )
+        rows.append(StatusAlert.new("info", Kind.NOT_VERIFIED, zone.name, text, step))
+    return rows
+
+
+def missing_zone_alert(name: str, provider: ProviderSettings) -> StatusAlert:
+    """Return the alert for a name whose zone does not exist at the provider."""
+    asked = f"provider {provider.name}" if provider.name else "the provider"
+    return StatusAlert.new(
+        "critical",
+        Kind.NO_ZONE,
+        name,
+        f"{name} is not published: {asked} has no zone for it",
+        explanations.missing_zone_next_step(name, provider.kind),
+    )
+
+
+def zone_lookup_alerts(
+    troubles: Mapping[str, FailureStreak], settings: Settings, now: Now
+) -> list[StatusAlert]:
+    """Return alerts for names whose zone lookup failed, one per error and provider."""
+    alike: dict[tuple[str, str], list[str]] = {}
+    for name, trouble in troubles.items():
+        alike.setdefault((trouble.error, settings.provider_of(name).name), []).append(name)
+    rows = []
+    for (error, provider), names in alike.items():
+        severity = _severity((troubles[name] for name in names), now)
+        where = f" at {provider}" if provider else ""
+        text = (
+            f"cannot update {join_limited(names, 3)}, because the zone "
+            f"lookup{where} failed: {error}"
+        )
+        step, facts = _retry_step(troubles[names[0]]), _facts_of(troubles[names[0]])
+        rows.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, step, facts))
+    return rows
+
+
+def _severity(troubles: Iterable[FailureStreak], now: Now) -> Severity:
+    """Return the severity of provider failures: critical if they persist or one is a refusal."""
+    is_critical = any(
+        one.is_refusal or now.wall - one.since_wall >= _ZONE_CRITICAL_AFTER_S for one in troubles
+    )
+    return "critical" if is_critical else "warning"

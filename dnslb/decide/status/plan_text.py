@@ -1,0 +1,189 @@
+"""Words the reasons of the planner and the startup gate: why a change is made, waits or is held."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from dnslb.api.legacy_text import change_reason
+from dnslb.api.text import is_or_are, join_limited, join_words, plural
+from dnslb.decide.changes import reasons
+from dnslb.decide.changes.record_diff import RRsetDifference
+from dnslb.decide.guard.startup_gate import GateState, StartupGate
+from dnslb.decide.status.explanations import describe_external_edit, describe_pending_failback
+from dnslb.model.names import plain_name
+from dnslb.model.operator_commands import Pause
+from dnslb.model.state.decision_settings import Settings
+
+_OVERRIDES_SHOWN = _ADDRESSES_SHOWN = 3
+_DELETIONS = {
+    "other-family": "{} still has addresses of the other IP version",
+    "when-all-down": 'no address is healthy, and the policy is when-all-down = "none"',
+    "release": "deleted at the request of {}",
+}
+_TEST_WRITE = "test write to check that the name servers load the zone file; no address is changed"
+_RAISES_SERIAL = (
+    "the zone was edited without raising its serial, so secondaries would miss the edit; "
+    "dnslb increments the serial"
+)
+
+
+def describe_reason(reason: reasons.Reason) -> str:
+    """Return the text for one of the planner's reasons."""
+    match reason:
+        case reasons.Update(d, added, withdrawn):
+            text = change_reason(added, withdrawn, _explain_update(d, added, withdrawn))
+        case reasons.LimitHold():
+            text = _describe_limit_hold(reason)
+        case reasons.OwnershipHold(d):
+            text = _describe_ownership_hold(d)
+        case reasons.WildcardHold():
+            text = _describe_wildcard_hold(reason)
+        case reasons.ConfigurationHold():
+            text = _describe_configuration_hold(reason)
+        case reasons.FailbackHold(name, address):
+            text = describe_pending_failback([f"{address.removesuffix('.')} of {name}"])
+        case reasons.Deletion(kind, subject):
+            text = _DELETIONS[kind].format(subject)
+        case reasons.SerialBump(is_test_write):
+            text = _TEST_WRITE if is_test_write else _RAISES_SERIAL
+        case reasons.Stall(settings):
+            text = describe_wait(GateState.AFTER_STALL, settings)
+        case Pause():
+            text = f"waiting, because updates are paused by {reason.by}"
+    return text
+
+
+def describe_wait(state: GateState, settings: Settings) -> str:
+    """Say what a gate that is not open waits for. The text is constant while the state lasts."""
+    if state is GateState.UNCONFIGURED:
+        return "the configuration is not loaded yet"
+    what, agents = "DNS updates", len(settings.agents)
+    if state is GateState.AFTER_STALL:
+        what = "dnslb was briefly unresponsive (event loop stall), so withdrawals"
+    if agents == 1:
+        return f"{what} wait until every endpoint has been checked"
+    return f"{what} wait until {settings.quorum} of {agents} agents have checked every endpoint"
+
+
+def describe_gate(gate: StartupGate, settings: Settings) -> str | None:
+    """Say what the gate waits for, with the agents' progress; None if it is open."""
+    if not gate.is_waiting:
+        return None
+    text = describe_wait(gate.state, settings)
+    has_count = gate.waiting_since_mono is not None and len(settings.agents) != 1
+    return f"{text} ({gate.finished_agents} finished so far)" if has_count else text
+
+
+def _explain_update(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+    """Explain why these addresses change, including any override that caused it."""
+    text = _explain_difference(d, added, withdrawn)
+    if d.ownership == "drifted":
+        return text
+    if d.existing is not None and not added and not withdrawn:
+        return f"from {d.existing.ttl} to {d.ttl} s"
+    overrides = {
+        address: override
+        for address in (*added, *withdrawn)
+        if (override := d.balancer.describe_causing_override(address, adds=address in added))
+    }
+    return prefix_with_overrides(overrides, added, withdrawn, text) if overrides else text
+
+
+def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+    """Explain part of a difference: an external edit, a removed address, or the health decision."""
+    if d.ownership == "drifted":
+        return "reverting a change made outside dnslb"
+    balancer, selection = d.balancer, d.balancer.desired.sentence
+    if not (gone := sorted(d.unconfigured.intersection(withdrawn))):
+        return selection
+    # Avoid "no longer": an address that was added outside dnslb was never configured.
+    where = "among the discovered endpoints" if balancer.lb.sources else "in the configuration"
+    text = f"{_name_part_of_change(gone, added, withdrawn)} not {where}"
+    if d.ownership == "unmanaged":
+        text = "replacing an unmanaged record"
+    # Healthy addresses that take their place need no explanation of their own.
+    are_healthy = balancer.desired.rule == "verdict" and balancer.living.issuperset(added)
+    explains_all = len(gone) == len(withdrawn) and (are_healthy or not added)
+    return text if explains_all else f"{text}; {selection}"
+
+
+def _name_part_of_change(
+    part: Sequence[str], added: Sequence[str], withdrawn: Sequence[str]
+) -> str:
+    """Return a subject and verb for some addresses of a change, e.g. ``192.0.2.1 is``.
+
+    The change's description already lists its addresses, so a pronoun stands for all of them.
+    """
+    if set(part) == {*added, *withdrawn}:
+        return "it is" if len(part) == 1 else "they are"
+    return f"{join_limited(part, _ADDRESSES_SHOWN)} {is_or_are(part)}"
+
+
+def prefix_with_overrides(
+    overrides: Mapping[str, str], added: Sequence[str], withdrawn: Sequence[str], why: str
+) -> str:
+    """Prefix the reason ``why`` with the overrides that caused a change, each listed once.
+
+    ``overrides`` maps addresses to descriptions of their overrides. The text says which addresses
+    an override applies to, unless it applies to all that change.
+    """
+    addresses: dict[str, list[str]] = {}
+    for address, text in overrides.items():
+        addresses.setdefault(text, []).append(address)
+    is_shared = len(addresses) == 1 and len(overrides) == len(added) + len(withdrawn)
+    clauses = [
+        text if is_shared else f"{_name_part_of_change(part, added, withdrawn)} {text}"
+        for text, part in addresses.items()
+    ]
+    if (more := len(clauses) - _OVERRIDES_SHOWN) > 0:
+        clauses[_OVERRIDES_SHOWN:] = [plural(more, "more override")]
+    return "; ".join([*clauses, why])
+
+
+def _describe_ownership_hold(d: RRsetDifference) -> str:
+    effect = f"set it to {join_limited(d.wanted)}"
+    if not d.wanted:
+        family = "IPv6" if d.key.rtype == "AAAA" else "IPv4"
+        effect = f"delete it, because dnslb has no {family} address to publish"
+    elif d.existing is not None and d.before == d.wanted:
+        effect = f"change only its TTL, from {d.existing.ttl} to {d.ttl} s"
+    state = f"was changed outside dnslb{describe_external_edit(d.before, d.wanted)}"
+    if d.ownership == "unmanaged":
+        state = f"({join_limited(d.before)}) is an existing record that dnslb does not manage yet"
+    return f"{d.key} {state}; approval would {effect}"
+
+
+def _describe_wildcard_hold(hold: reasons.WildcardHold) -> str:
+    different, wildcard = hold
+    owner, wanted = different[0].key.name, [value for d in different for value in d.wanted]
+    branch = wildcard.branch(name := plain_name(owner))
+    others = f"names below {name}" if branch == name else f"{branch} and other names below it"
+    text = (
+        f"{owner} is currently answered by the wildcard {wildcard.owner}; its own record "
+        f"({join_limited(wanted)}) would override the wildcard, and {others} would stop resolving"
+    )
+    lost = wildcard.lost_rtypes(d.key.rtype for d in different)
+    return f"{text}. The name would lose its {', '.join(lost)} records" if lost else text
+
+
+def _describe_configuration_hold(hold: reasons.ConfigurationHold) -> str:
+    changes = (("withdraw", hold.withdrawn), ("add", hold.added))
+    parts = [f"{verb} {join_limited(addresses)}" for verb, addresses in changes if addresses]
+    if hold.ttl is not None:
+        parts.append(f"set the TTL to {hold.ttl}")
+    return (
+        f"the leader's new configuration of {hold.name} would {join_words(parts)}, but not all "
+        "Raft voters have that configuration yet"
+    )
+
+
+def _describe_limit_hold(hold: reasons.LimitHold) -> str:
+    (d, addresses, limit), numbers = hold, ""
+    if limit is not None:
+        key = "max-withdraw-total" if limit.is_global else "max-withdraw"
+        per = "minute" if limit.window_s == 60 else f"{limit.window_s:g} s"
+        numbers = f" ({key} = {limit.share * 100:g}% per {per})"
+    return (
+        f"withdrawing {join_limited(addresses)} from {d.key} exceeds the withdrawal limit{numbers} "
+        f"and needs approval; {_explain_difference(d, (), addresses)}"
+    )
