@@ -36,7 +36,7 @@ Exceptions from libraries are translated once, where they arise, and chained as 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 
 class DnslbError(Exception):
@@ -45,6 +45,21 @@ class DnslbError(Exception):
 
 class InvalidValue(DnslbError, ValueError):
     """A constructor or parser rejected a value; the message says what was expected."""
+
+
+def require_between(key: str, value: float, low: float, high: float, unit: str = "") -> None:
+    """Raise `InvalidValue` unless the setting ``key`` is within the inclusive range."""
+    if not low <= value <= high:
+        shown = f"{value:g}" if isinstance(value, float) else value
+        raise InvalidValue(
+            f"invalid {key} {shown}: must be between {low} and {high} {unit}".strip()
+        )
+
+
+def require_one_of(key: str, value: str, choices: Sequence[str]) -> None:
+    """Raise `InvalidValue` unless the setting ``key`` is one of ``choices``."""
+    if value not in choices:
+        raise InvalidValue(f"invalid {key} {value!r}: expected one of {', '.join(choices)}")
 
 
 class ConfigError(DnslbError):

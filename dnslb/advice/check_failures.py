@@ -55,6 +55,14 @@ def describe_detection_failure(name: str, seen: Iterable[DetectionResult]) -> st
     )
 
 
+_CERTIFICATE_ADVICE = {
+    "certificate-name": "install a certificate for this name on the servers, or set server-name to "
+    "a name in their certificate",
+    "certificate-expired": "renew the servers' certificate",
+    "certificate": 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"',
+}
+
+
 def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     """Return advice for the operator when auto-detection has failed with these results."""
     seen = tuple(seen)
@@ -68,17 +76,11 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
             "if the servers do not know this host name, add it to their configuration or set "
             "host-header; if they reject only this path, set path to a page that works"
         )
-    if any(status >= 500 for status in statuses):
+    if max(statuses, default=0) >= 500:
         return "check the servers' logs: they return an HTTP error"
-    if "certificate-name" in kinds:
-        return (
-            "install a certificate for this name on the servers, or set server-name to a name in "
-            "their certificate"
-        )
-    if "certificate-expired" in kinds:
-        return "renew the servers' certificate"
-    if "certificate" in kinds:
-        return 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"'
+    for kind, advice in _CERTIFICATE_ADVICE.items():
+        if kind in kinds:
+            return advice
     if any(one.problem and one.problem.status for one in seen):
         return "set path to a page that works, or set expect to the status code of a healthy server"
     if any(one.is_unverifiable_response for one in seen):

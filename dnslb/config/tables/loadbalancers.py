@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from operator import le
@@ -185,6 +185,18 @@ def _monitor_options(options: Options | None, http: Mapping[str, Any]) -> Monito
     )
 
 
+def _policy(settings: dict[str, Any], table: Mapping[str, object]) -> Policy:
+    """Build a load balancer's policy from its parsed ``settings``, or raise `InvalidValue`."""
+    fallback: tuple[str, ...] = settings.pop("fallback", ())
+    return Policy(
+        **settings,
+        fallback=tuple(one for one in fallback if address_of(one, rtype_of(one))),
+        fallback_names=tuple(one for one in fallback if not address_of(one, rtype_of(one))),
+        returns_at_once="up-after" not in table,
+        keeps_ttl="ttl" not in settings,
+    )
+
+
 @dataclass(slots=True)
 class LoadBalancerReader:
     """Parses load balancers one by one, and accumulates them and their errors."""
@@ -298,16 +310,15 @@ class LoadBalancerReader:
         endpoints_origin: Origin,
     ) -> None:
         options = self._options(table, origin)
+        dns_name = plain_name(name or key)
         if options is not None and not table.keys().isdisjoint(LOGIN):
             with_login = self._with_redis_login if _is_redis_login(table) else self._with_login
-            options = with_login(plain_name(name or key), options, table, origin)
+            options = with_login(dns_name, options, table, origin)
         if table.get("record") == CNAME:
-            for wrong, sentence in cname.find_errors(
-                plain_name(name or key), table, self.providers
-            ):
+            for wrong, sentence in cname.find_errors(dns_name, table, self.providers):
                 self.findings.error(origin.place(wrong), sentence)
                 options = None
-        elif options is None and "record" in table and table["record"] != "address":
+        elif options is None and table.get("record", "address") != "address":
             return  # The endpoints cannot be judged without knowing what they publish.
         servers: list[Endpoint] = []
         endpoints = self._read_endpoints(
@@ -316,15 +327,7 @@ class LoadBalancerReader:
         if name is None or options is None or endpoints is None:
             return
         try:
-            settings = {**self.defaults, **_fields(options, PolicyKeys)}
-            fallback: tuple[str, ...] = settings.pop("fallback", ())
-            policy = Policy(
-                **settings,
-                fallback=tuple(one for one in fallback if address_of(one, rtype_of(one))),
-                fallback_names=tuple(one for one in fallback if not address_of(one, rtype_of(one))),
-                returns_at_once="up-after" not in table,
-                keeps_ttl="ttl" not in settings,
-            )
+            policy = _policy({**self.defaults, **_fields(options, PolicyKeys)}, table)
             listed = tuple(one for one in endpoints if isinstance(one, Endpoint))
             sources = tuple(one for one in endpoints if isinstance(one, EndpointSource))
             options_path = _fields(options, AutoCheckKeys).get("options_path", "")
@@ -450,18 +453,10 @@ class LoadBalancerReader:
             return None
         if key in LOGIN:
             return value
-        if key == "expect" and not _are_ranges(value):
-            self.findings.error(below.place(), f"expected {_RANGES}, {describe_found(raw)}")
-            return None
         try:
-            if key == "headers":
-                value = read_headers(value, self.environ)
-                for path in world_readable_files(value):
-                    self.findings.warn(below.place(), world_readable_warning(path))
-            elif key == "ca":
-                value, damage = read_ca(value)
-                if damage is not None:
-                    self.findings.warn(below.place(), damage)
+            if key == "expect" and not _are_ranges(value):
+                raise InvalidValue(f"expected {_RANGES}, {describe_found(raw)}")
+            value = self._read_referenced(key, value, below)
             if option.owner is RequestKeys:
                 # Validate the option now, so that an error points at its key.
                 HttpOptions(**{option.field_name: value})
@@ -470,6 +465,18 @@ class LoadBalancerReader:
             return None
         if same is not None and len(self._read) < OPTION_CACHE_MAX:
             self._read[same] = value
+        return value
+
+    def _read_referenced(self, key: str, value: Any, origin: Origin) -> object:
+        """Return the value of ``key`` with the files and variables that it names read."""
+        if key == "headers":
+            value = read_headers(value, self.environ)
+            for path in world_readable_files(value):
+                self.findings.warn(origin.place(), world_readable_warning(path))
+        elif key == "ca":
+            value, damage = read_ca(value)
+            if damage is not None:
+                self.findings.warn(origin.place(), damage)
         return value
 
     def _read_endpoints(
@@ -486,17 +493,7 @@ class LoadBalancerReader:
         Endpoints with auto-detected checks are appended to ``servers``, and the result contains
         their candidate checks.
         """
-        raw = table.get("endpoints", [] if FROM in table else None)
-        if raw is None:
-            self.findings.error(origin.place(), f"has no endpoints; set endpoints or {FROM}")
-            return None
-        if not isinstance(raw, list) or not (raw or FROM in table):
-            what = describe_found(raw) if raw else "found none"
-            self.findings.error(endpoints_origin.place(), f"expected a list of endpoints, {what}")
-            return None
-        self._endpoints += len(raw)
-        if self._endpoints > ENDPOINTS_MAX:
-            self.findings.error("", f"more than {ENDPOINTS_MAX} endpoints are configured")
+        if (raw := self._endpoint_list(table, origin, endpoints_origin)) is None:
             return None
         http = _fields(options, CheckKeys, HttpCheckKeys, ProxyKeys)
         site = _fields(options, EndpointKeys).get("site", "")
@@ -541,6 +538,24 @@ class LoadBalancerReader:
                 usable = False
         return tuple(endpoints) if usable else None
 
+    def _endpoint_list(
+        self, table: dict[str, object], origin: Origin, endpoints_origin: Origin
+    ) -> list[object] | None:
+        """Return the unparsed endpoints of a load balancer, or None on error."""
+        raw = table.get("endpoints", [] if FROM in table else None)
+        if raw is None:
+            self.findings.error(origin.place(), f"has no endpoints; set endpoints or {FROM}")
+            return None
+        if not isinstance(raw, list) or not (raw or FROM in table):
+            what = describe_found(raw) if raw else "found none"
+            self.findings.error(endpoints_origin.place(), f"expected a list of endpoints, {what}")
+            return None
+        self._endpoints += len(raw)
+        if self._endpoints > ENDPOINTS_MAX:
+            self.findings.error("", f"more than {ENDPOINTS_MAX} endpoints are configured")
+            return None
+        return raw
+
     def _http_options(self, options: Options | None) -> HttpOptions:
         """Return the options of a load balancer's HTTP checks, or raise `InvalidValue`."""
         files = _fields(options, ClientCertificateKeys)
@@ -555,15 +570,7 @@ class LoadBalancerReader:
     ) -> Endpoint | EndpointSource:
         """Parse one endpoint with an explicit check. ``site`` is the default if it sets none."""
         if isinstance(item, str):
-            if _ADDRESS_AND_PORT.fullmatch(item):
-                raise InvalidValue(
-                    f"{item!r} has no protocol; write tcp://{item} or http://{item}/"
-                )
-            if _ADDRESS_LIKE.fullmatch(item) and _plain_address(item) is None:
-                raise InvalidValue(
-                    f"invalid endpoint {item!r}: expected one IP address, such as 192.0.2.1, or a "
-                    "URL, such as tcp://192.0.2.1:443"
-                )
+            _reject_bare_address(item)
             name, monitor = _monitor(item, options)
             return _endpoint_or_source(name, Endpoint(monitor, monitor.host, site=site))
         if not isinstance(item, dict):
@@ -588,17 +595,11 @@ class LoadBalancerReader:
             host = read_address(item["address"][:URL_LENGTH_MAX])
             url = url.replace("//", f"//[{host}]" if ":" in host else f"//{host}", 1)
         name, monitor = _monitor(url, options)
-        address = item.get("address", monitor.host)
-        if not isinstance(address, str):
-            raise InvalidValue(f"expected address to be an IP address, {describe_found(address)}")
+        address = _string(item, "address", monitor.host, "an IP address")
         if address != monitor.host:
             address = read_address(address[:URL_LENGTH_MAX])
         if "site" in item:
-            if not isinstance(item["site"], str):
-                raise InvalidValue(
-                    f"expected site to be {SITE.expected}, {describe_found(item['site'])}"
-                )
-            site = to_site(item["site"])
+            site = to_site(_string(item, "site", "", SITE.expected))
         return _endpoint_or_source(name, Endpoint(monitor, address, priority, site))
 
     def _auto_detected_endpoint(
@@ -639,8 +640,7 @@ class LoadBalancerReader:
                 'when-all-down = "fallback" to use it',
             )
         checked = lb.configured
-        commands = (e.monitor for e in checked if e.monitor.protocol == EXEC)
-        for program in {monitor.arguments[0] for monitor in commands}:
+        for program in {e.monitor.arguments[0] for e in checked if e.monitor.protocol == EXEC}:
             if (why := why_not_executable(program)) is not None:
                 findings.warn(origin.place("endpoints"), why)
         monitor = checked[0].monitor
@@ -664,45 +664,47 @@ class LoadBalancerReader:
         self, lb: LoadBalancer, table: Mapping[str, object], origin: Origin
     ) -> None:
         """Report the keys that apply to none of the load balancer's checks."""
-        findings = self.findings
-        protocols = {e.monitor.kind for e in lb.configured}
-        given = [(key, option.owner) for key, option in LB_KEYS.items() if key in table]
-        for key, owner in given:
-            if key in ("ca", "server-name") and "tls" in protocols:
+        kinds = {e.monitor.kind for e in lb.configured}
+        # For each group of keys: the checks that it applies to, and the end of the warning.
+        http = kinds & HTTP_PROTOCOLS, " without an HTTP check"
+        needs: dict[object, tuple[Collection[object], str]] = {
+            HttpCheckKeys: http,
+            RequestKeys: http,
+            ClientCertificateKeys: (
+                kinds & {*HTTP_PROTOCOLS, "tls"},
+                " without an HTTP or tls:// check",
+            ),
+            TcpKeys: (kinds & {"tcp", "tls"}, " without a tcp:// or tls:// check"),
+            CommandKeys: (kinds & {EXEC}, " without an exec check"),
+            ProxyKeys: (
+                {e.monitor.protocol for e in lb.configured} & TCP_PROTOCOLS,
+                ", because none of this load balancer's checks uses a TCP connection",
+            ),
+            AutoCheckKeys: (
+                lb.visits.servers,
+                (
+                    ' without an auto-detected check (an endpoint such as "192.0.2.1"); for any '
+                    "other check, put the path in its URL"
+                ),
+            ),
+        }
+        for key, option in LB_KEYS.items():
+            if key not in table or (key in ("ca", "server-name") and "tls" in kinds):
                 continue
             if key in LOGIN and _is_redis_login(table):
                 # A targets file has a template for HTTP checks even if it lists none.
                 templates = (one.patterns[0] for one in lb.sources)
-                checks = {one.monitor.protocol for one in (*lb.endpoints, *templates)}
-                if key == "password" and checks & HTTP_PROTOCOLS:
-                    findings.error(
+                protocols = {one.monitor.protocol for one in (*lb.endpoints, *templates)}
+                if key == "password" and protocols & HTTP_PROTOCOLS:
+                    self.findings.error(
                         origin.place(key),
                         "cannot be used for both a Redis role check and an HTTP check in the same "
                         "load balancer",
                     )
-                continue
-            if owner is ClientCertificateKeys and not protocols & {*HTTP_PROTOCOLS, "tls"}:
-                findings.warn(origin.place(key), "has no effect without an HTTP or tls:// check")
-            if owner is ProxyKeys and not any(
-                one.monitor.protocol in TCP_PROTOCOLS for one in lb.configured
-            ):
-                findings.warn(
-                    origin.place(key),
-                    "has no effect, because none of this load balancer's checks uses a TCP "
-                    "connection",
-                )
-            if owner is TcpKeys and not protocols & {"tcp", "tls"}:
-                findings.warn(origin.place(key), "has no effect without a tcp:// or tls:// check")
-            if owner in (HttpCheckKeys, RequestKeys) and not protocols & HTTP_PROTOCOLS:
-                findings.warn(origin.place(key), "has no effect without an HTTP check")
-            if owner is AutoCheckKeys and not lb.visits.servers:
-                findings.warn(
-                    origin.place(key),
-                    "has no effect without an auto-detected check (an endpoint such as "
-                    '"192.0.2.1"); for any other check, put the path in its URL',
-                )
-            if owner is CommandKeys and EXEC not in protocols:
-                findings.warn(origin.place(key), "has no effect without an exec check")
+            elif option.owner in needs:
+                checks, reason = needs[option.owner]
+                if not checks:
+                    self.findings.warn(origin.place(key), f"has no effect{reason}")
 
 
 def _find_unquoted_dns_names(key: str, value: object) -> list[tuple[tuple[str, ...], bool]]:
@@ -732,6 +734,24 @@ def _find_unquoted_dns_names(key: str, value: object) -> list[tuple[tuple[str, .
 def _are_ranges(codes: tuple[int, ...]) -> bool:
     lows, highs = codes[::2], codes[1::2]
     return 0 < len(lows) == len(highs) and all(map(le, lows, highs))
+
+
+def _reject_bare_address(item: str) -> None:
+    """Raise `InvalidValue` if ``item`` is a malformed address, or has a port but no protocol."""
+    if _ADDRESS_AND_PORT.fullmatch(item):
+        raise InvalidValue(f"{item!r} has no protocol; write tcp://{item} or http://{item}/")
+    if _ADDRESS_LIKE.fullmatch(item) and _plain_address(item) is None:
+        raise InvalidValue(
+            f"invalid endpoint {item!r}: expected one IP address, such as 192.0.2.1, or a "
+            "URL, such as tcp://192.0.2.1:443"
+        )
+
+
+def _string(item: Mapping[str, object], key: str, default: str, expected: str) -> str:
+    """Return the string at ``key`` of an endpoint's table, or raise `InvalidValue`."""
+    if not isinstance(value := item.get(key, default), str):
+        raise InvalidValue(f"expected {key} to be {expected}, {describe_found(value)}")
+    return value
 
 
 def _endpoint_or_source(name: str, endpoint: Endpoint) -> Endpoint | EndpointSource:

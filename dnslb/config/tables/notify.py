@@ -118,17 +118,20 @@ def read_notify(
     try:
         config = with_login(config, environ)
         HttpOptions(headers=config.headers)
+        if config.command and config.webhook is not None:
+            raise InvalidValue("command and webhook are both set; keep only one of them")
+        if not config.sends_alerts and config.heartbeat is None:
+            raise InvalidValue("no destination is configured; set command, webhook or heartbeat")
     except InvalidValue as error:
         findings.error(origin.place(), str(error))
         return None
-    if config.command and config.webhook is not None:
-        findings.error(origin.place(), "command and webhook are both set; keep only one of them")
-        return None
-    if not config.sends_alerts and config.heartbeat is None:
-        findings.error(
-            origin.place(), "no destination is configured; set command, webhook or heartbeat"
-        )
-        return None
+    _check_destinations(config, table, origin, findings)
+    return config
+
+
+def _check_destinations(
+    config: NotifyConfig, table: Mapping[str, object], origin: FromFile, findings: ProblemCollector
+) -> None:
     if config.command:
         _check_command(config, origin, findings)
     if config.webhook is None:
@@ -140,7 +143,6 @@ def read_notify(
         _check_key(config, origin, findings)
     if config.heartbeat is not None:
         _check_url(config.heartbeat, origin.below("heartbeat"), findings)
-    return config
 
 
 def with_login(config: NotifyConfig, environ: Mapping[str, str]) -> NotifyConfig:

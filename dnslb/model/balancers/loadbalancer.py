@@ -15,7 +15,7 @@ from functools import cached_property, lru_cache
 from typing import Literal
 
 from dnslb.api.text import endpoint_name
-from dnslb.errors import InvalidValue
+from dnslb.errors import InvalidValue, require_between, require_one_of
 from dnslb.model.balancers.site_names import to_site, to_subject
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, to_address, to_host
@@ -93,10 +93,7 @@ class Endpoint:
             raise InvalidValue(f"{self.site!r} is not in canonical form")
         if to_host(self.address) != self.address:
             raise InvalidValue(f"{self.address!r} is not in canonical form")
-        if not 0 <= self.priority <= PRIORITY_MAX:
-            raise InvalidValue(
-                f"invalid priority {self.priority}: must be between 0 and {PRIORITY_MAX}"
-            )
+        require_between("priority", self.priority, 0, PRIORITY_MAX)
 
     @property
     def label(self) -> str:
@@ -223,30 +220,19 @@ class Policy:
     def __post_init__(self) -> None:
         if self.record not in RECORD_KINDS:
             raise InvalidValue(f"invalid record {self.record!r}: expected address or CNAME")
-        if self.failback not in FAILBACKS:
-            raise InvalidValue(
-                f"invalid failback {self.failback!r}: expected one of {', '.join(FAILBACKS)}"
-            )
-        if not 1 <= self.ttl <= 86400:
-            raise InvalidValue(f"invalid ttl {self.ttl}: must be between 1 and 86400 seconds")
-        for key, value in (("up-after", self.up_after_s), ("down-after", self.down_after_s)):
-            if not 0 <= value <= 3600:
-                raise InvalidValue(f"invalid {key} {value:g}: must be between 0 and 3600 seconds")
-        if self.when_all_down not in ALL_DOWN_POLICIES:
-            raise InvalidValue(
-                f"invalid when-all-down {self.when_all_down!r}: expected one of "
-                f"{', '.join(ALL_DOWN_POLICIES)}"
-            )
+        require_one_of("failback", self.failback, FAILBACKS)
+        require_between("ttl", self.ttl, 1, 86400, "seconds")
+        require_between("up-after", self.up_after_s, 0, 3600, "seconds")
+        require_between("down-after", self.down_after_s, 0, 3600, "seconds")
+        require_one_of("when-all-down", self.when_all_down, ALL_DOWN_POLICIES)
         if self.when_all_down == "fallback" and not (self.fallback or self.fallback_names):
             raise InvalidValue('when-all-down "fallback" needs at least one address in "fallback"')
         for address in self.fallback:
             if to_address(address) != address:
                 raise InvalidValue(f"fallback {address!r} is not in canonical form")
-        if self.min_share is None and not 0 <= self.min_published <= 1000:
-            raise InvalidValue(
-                f"invalid min-published {self.min_published}: must be between 0 and 1000"
-            )
-        if self.min_share is not None and not 0 <= self.min_share <= 1:
+        if self.min_share is None:
+            require_between("min-published", self.min_published, 0, 1000)
+        elif not 0 <= self.min_share <= 1:
             raise InvalidValue(
                 f"invalid min-published {self.min_published_text}: must be between 0% and 100%"
             )

@@ -51,6 +51,11 @@ class Target(NamedTuple):
         return self._replace(path=_CORDONED + node)
 
     @property
+    def published(self) -> str:
+        """The address to publish."""
+        return self.address or self.host
+
+    @property
     def cordoned_node(self) -> str:
         """The name of the target's Kubernetes node if that node is cordoned; otherwise ""."""
         return self.path.removeprefix(_CORDONED) if self.path.startswith(_CORDONED) else ""
@@ -103,15 +108,18 @@ def _add_discovered(
         first.setdefault(listed.address, listed)
     checked = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
     cordoned: dict[str, str] = {}
+    missing: list[EndpointSource] = []
     limit = address_limit(lb.places)
     for index, source in enumerate(lb.sources):
         build = partial(_to_cname_endpoint, lb.name) if lb.policy.is_cname else _to_endpoint
         known = cache.get((lb.name, index), {})
         built = {one: known.get(one) or build(source, one) for one in found.get(source.place, ())}
         cache[lb.name, index] = built
+        if not any(built.values()):
+            missing.append(source)
         for target, endpoint in built.items():
             if node := target.cordoned_node:
-                cordoned[target.address or target.host] = node
+                cordoned[target.published] = node
             if endpoint is None or (endpoint.monitor, endpoint.address) in checked:
                 continue
             if endpoint.address not in first and len(first) >= limit:
@@ -123,33 +131,20 @@ def _add_discovered(
                 same if same is endpoint else replace(endpoint, priority=priority, site=same.site)
             )
             endpoints[merged] = None
-    missing = tuple(
-        source
-        for source in lb.sources
-        if not any(
-            not lb.policy.is_cname or _cname_target(lb.name, one)
-            for one in found.get(source.place, ())
-        )
-    )
     extended = tuple(endpoints)
     return replace(
         lb,
         endpoints=extended,
         found=extended[len(lb.endpoints) :],
-        missing=missing,
+        missing=tuple(missing),
         cordoned=tuple(pair for pair in cordoned.items() if pair[0] in first),
     )
 
 
-def _cname_target(name: str, target: Target) -> str | None:
-    """Return the discovered host name as a target for the CNAME ``name``; None if there is none."""
-    host = address_of(target.name, CNAME)
-    return None if host == f"{plain_name(name)}." else host
-
-
 def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> Endpoint | None:
     """Return the endpoint for a discovered host name, which the agents resolve by themselves."""
-    if (host := _cname_target(name, target)) is None:
+    host = address_of(target.name, CNAME)
+    if host is None or host == f"{plain_name(name)}.":
         return None
     return cname_endpoint(name, _to_endpoint(source, target._replace(host=host, name="")), host)
 

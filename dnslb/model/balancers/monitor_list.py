@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
@@ -74,35 +74,25 @@ class MonitorList:
         loadbalancers = tuple(loadbalancers)
         index: dict[Monitor, int] = {}
         slots: list[int] = []
-        names: list[dict[str, None]] = []
+        names: defaultdict[Monitor, dict[str, None]] = defaultdict(dict)
         for lb in loadbalancers:
             for endpoint in lb.endpoints:
-                slot = index.setdefault(endpoint.monitor, len(index))
-                slots.append(slot)
-                if slot == len(names):
-                    names.append({})
-                _add_own_names(names[slot], lb, endpoint)
+                slots.append(index.setdefault(endpoint.monitor, len(index)))
+                _add_own_names(names[endpoint.monitor], lb, endpoint)
         neighbours = _NamesByAddress(loadbalancers)
         for lb in loadbalancers:
             for asked in lb.visits.asked:
-                if (slot := index.setdefault(asked.monitor, len(index))) == len(names):
-                    slots.append(slot)
-                    names.append({})
+                names.setdefault(asked.monitor, {})
             for one in lb.removed:
-                if (slot := index.setdefault(one.monitor, len(index))) == len(names):
-                    slots.append(slot)
-                    names.append({})
-                _add_own_names(names[slot], lb, one)
+                _add_own_names(names[one.monitor], lb, one)
             for one in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked, *lb.removed):
                 if one.address in neighbours.addresses and one.monitor.protocol in HTTP_PROTOCOLS:
-                    others = neighbours.of(plain_name(lb.name), one.address)
-                    names[index[one.monitor]].update(others)
+                    names[one.monitor].update(neighbours.of(plain_name(lb.name), one.address))
         for anchor in anchors:
-            if anchor not in index:
-                slots.append(len(index))
-                names.append({})
-                index[anchor] = len(index)
-        return cls(tuple(index), tuple(slots), tuple(map(tuple, names)))
+            names.setdefault(anchor, {})
+        # Each monitor that belongs to no endpoint gets one slot, after those of the endpoints.
+        slots += range(len(index), len(names))
+        return cls(tuple(names), tuple(slots), tuple(map(tuple, names.values())))
 
     @classmethod
     def union(cls, lists: Iterable[MonitorList]) -> MonitorList:

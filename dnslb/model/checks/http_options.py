@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Literal
 
-from dnslb.errors import InvalidValue
+from dnslb.errors import InvalidValue, require_one_of
 from dnslb.model.fingerprint import record
 
 Method = Literal["GET", "HEAD", "OPTIONS", "POST"]
@@ -66,10 +66,7 @@ class HttpOptions:
     """The certificate to present to servers that require mutual TLS."""
 
     def __post_init__(self) -> None:
-        if self.method not in METHODS:
-            raise InvalidValue(
-                f"invalid method {self.method!r}: expected one of {', '.join(METHODS)}"
-            )
+        require_one_of("method", self.method, METHODS)
         if len(self.headers) > HEADERS_MAX:
             raise InvalidValue(f"too many headers: the limit is {HEADERS_MAX}")
         names = [name.lower() for name, _ in self.headers]

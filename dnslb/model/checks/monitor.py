@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Literal, get_args
 
-from dnslb.errors import InvalidValue
+from dnslb.errors import InvalidValue, require_between
 from dnslb.model.checks.exec_check import EXEC, arguments_of, split_exec_url
 from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
 from dnslb.model.checks.service_protocols import ROLES, SERVICES, Role, Service
@@ -130,34 +130,9 @@ class Monitor:
     """
 
     def __post_init__(self) -> None:
-        if self.protocol not in PROTOCOLS:
-            raise InvalidValue(
-                f"unknown protocol {self.protocol!r}: expected one of {', '.join(PROTOCOLS)}"
-            )
-        if to_host(self.host) != self.host:
-            raise InvalidValue(f"{self.host!r} is not in canonical form")
-        if self.protocol == EXEC:
-            arguments_of(self.path, self.host, self.port)
-        self._validate_port()
-        if self.path and self.protocol not in (*HTTP_PROTOCOLS, EXEC, "dns"):
-            raise InvalidValue(f"{self.protocol} checks do not support a path")
-        if (
-            self.path
-            and self.protocol != EXEC
-            and (not _PATH.fullmatch(self.path) or len(self.path) > 1024)
-        ):
-            raise InvalidValue(
-                f"invalid path {self.path[:80]!r}: expected at most 1024 printable ASCII "
-                "characters, starting with / and without spaces"
-            )
-        if not 0.1 <= self.interval_s <= 3600:
-            raise InvalidValue(
-                f"invalid interval {self.interval_s:g}: must be between 0.1 and 3600 seconds"
-            )
-        if not 0.01 <= self.timeout_s <= 60:
-            raise InvalidValue(
-                f"invalid timeout {self.timeout_s:g}: must be between 0.01 and 60 seconds"
-            )
+        self._validate_target()
+        require_between("interval", self.interval_s, 0.1, 3600, "seconds")
+        require_between("timeout", self.timeout_s, 0.01, 60, "seconds")
         if not 0 <= self.greeting_s <= 60:
             raise InvalidValue(
                 f"invalid greeting time {self.greeting_s:g}: the limit is 60 seconds"
@@ -166,9 +141,8 @@ class Monitor:
             raise InvalidValue(f"host-header {self.host_header[:80]!r} is not a host name")
         if not _are_status_ranges(self.expect):
             raise InvalidValue(f"expect {list(self.expect)} is not a range of HTTP status codes")
-        for key, count in (("rise", self.rise), ("fall", self.fall)):
-            if not 1 <= count <= 100:
-                raise InvalidValue(f"invalid {key} {count}: must be between 1 and 100")
+        require_between("rise", self.rise, 1, 100)
+        require_between("fall", self.fall, 1, 100)
         if self.hold is None:
             object.__setattr__(self, "hold", self.holds_by_default)
         if self.http is not None:
@@ -185,12 +159,28 @@ class Monitor:
             )
         self._validate_exchange()
 
-    def _validate_port(self) -> None:
-        if self.protocol == "ping":
-            if self.port:
-                raise InvalidValue(f"ping checks have no port; remove :{self.port}")
-        elif not (0 if self.protocol == EXEC else 1) <= self.port <= 65535:
-            raise InvalidValue(f"invalid port {self.port}: must be between 1 and 65535")
+    def _validate_target(self) -> None:
+        if self.protocol not in PROTOCOLS:
+            raise InvalidValue(
+                f"unknown protocol {self.protocol!r}: expected one of {', '.join(PROTOCOLS)}"
+            )
+        if to_host(self.host) != self.host:
+            raise InvalidValue(f"{self.host!r} is not in canonical form")
+        if self.protocol == EXEC:
+            arguments_of(self.path, self.host, self.port)
+        if self.port and self.protocol == "ping":
+            raise InvalidValue(f"ping checks have no port; remove :{self.port}")
+        if self.port or self.protocol not in ("ping", EXEC):
+            require_between("port", self.port, 1, 65535)
+        if not self.path or self.protocol == EXEC:
+            return
+        if self.protocol not in (*HTTP_PROTOCOLS, "dns"):
+            raise InvalidValue(f"{self.protocol} checks do not support a path")
+        if not _PATH.fullmatch(self.path) or len(self.path) > 1024:
+            raise InvalidValue(
+                f"invalid path {self.path[:80]!r}: expected at most 1024 printable ASCII "
+                "characters, starting with / and without spaces"
+            )
 
     def _validate_exchange(self) -> None:
         if self.protocol == "dns" and self.path and not _QUERY_PATH.fullmatch(self.path):
@@ -213,15 +203,18 @@ class Monitor:
                 f"{self.protocol} checks do not support the PROXY protocol {self.proxy_protocol!r}"
             )
         if self.has_script:
-            if self.kind not in ("tcp", "tls"):
-                raise InvalidValue(f"{self.kind} checks do not support send or expect-text")
-            if self.send == END_OF_INPUT and self.kind != "tcp":
-                raise InvalidValue(
-                    'send = "\\u0004" works only with tcp checks; this special value '
-                    "half-closes the connection instead of sending text"
-                )
-            if max(len(self.send), len(self.expect_text)) > TEXT_LENGTH_MAX:
-                raise InvalidValue(f"send or expect-text exceeds {TEXT_LENGTH_MAX} characters")
+            self._validate_script()
+
+    def _validate_script(self) -> None:
+        if self.kind not in ("tcp", "tls"):
+            raise InvalidValue(f"{self.kind} checks do not support send or expect-text")
+        if self.send == END_OF_INPUT and self.kind != "tcp":
+            raise InvalidValue(
+                'send = "\\u0004" works only with tcp checks; this special value '
+                "half-closes the connection instead of sending text"
+            )
+        if max(len(self.send), len(self.expect_text)) > TEXT_LENGTH_MAX:
+            raise InvalidValue(f"send or expect-text exceeds {TEXT_LENGTH_MAX} characters")
 
     def __hash__(self) -> int:
         """Hash only the fields that usually differ; hashing all takes three times as long."""

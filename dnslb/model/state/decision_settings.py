@@ -9,7 +9,7 @@ from functools import cached_property
 from itertools import islice
 from typing import TYPE_CHECKING, Literal
 
-from dnslb.errors import InvalidValue
+from dnslb.errors import InvalidValue, require_one_of
 from dnslb.model.balancers.auto_checks import AutoChecks, ExpansionCache, with_auto_checks
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import (
@@ -139,10 +139,7 @@ class Settings:
             raise InvalidValue("an agent is configured twice")
         if len(self.agents) > AGENTS_MAX:
             raise InvalidValue(f"more than {AGENTS_MAX} agents are configured")
-        if self.drift not in DRIFT_POLICIES:
-            raise InvalidValue(
-                f"invalid drift {self.drift!r}: expected one of {', '.join(DRIFT_POLICIES)}"
-            )
+        require_one_of("drift", self.drift, DRIFT_POLICIES)
 
     def with_discovered(self, found: DiscoveredTargets, ways: AutoChecks) -> Settings:
         """Return these settings with discovered endpoints and auto-detected checks added."""

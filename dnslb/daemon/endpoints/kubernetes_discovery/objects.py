@@ -156,12 +156,10 @@ def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = 
         "source"
         for row in own
     ]
-    active = {row.target.address or row.target.host for row in rows if not row.target.cordoned_node}
+    active = {row.target.published for row in rows if not row.target.cordoned_node}
     return Listing(
         tuple(
-            row
-            for row in rows
-            if not (row.target.cordoned_node and (row.target.address or row.target.host) in active)
+            row for row in rows if not (row.target.cordoned_node and row.target.published in active)
         ),
         (*skipped, *(warning for listing in listings for warning in listing.skipped)),
         tuple(node for listing in listings for node in listing.nodes),
