@@ -117,22 +117,21 @@ class CheckKeys:
         "rise",
         integer(1, 100),
         None,
-        'consecutive successful checks before an agent votes "up" again (the healthy '
-        "threshold); with the default value, the second check runs 50 ms after the first",
+        'consecutive successes before an agent votes "up" again; with the default value, the '
+        "second check runs after 50 ms",
     )
     fall = Flag[Any](
         "fall",
         integer(1, 100),
         None,
-        'consecutive failed checks before an agent votes "down" (the unhealthy threshold); a '
-        "failed check is retried after 50 ms",
+        'consecutive failures before an agent votes "down"; a failed check is retried after 50 ms',
     )
     hold = Flag[Any](
         "hold",
         SWITCH,
         None,
-        "keep an idle connection open between checks, to detect immediately when the server "
-        "process exits",
+        "keep an [idle connection](../guides/health-checks.md#idle-connections), to detect a "
+        "crashed server immediately",
         "`true`; `false` for `tcp`",
     )
 
@@ -144,18 +143,16 @@ class AutoCheckKeys:
         "path",
         REQUEST_PATH,
         None,
-        "the path that an auto-detected check requests, to [reach the "
-        "application](../guides/health-checks.md#checking-the-application). To bypass caches, "
-        "end it with the query parameter `dnslb-unique`, which gets a random value in each "
-        "request",
+        "the page of an [auto-detected "
+        "check](../guides/health-checks.md#checking-the-application); a final query parameter "
+        "`dnslb-unique` gets a random value in each request",
         '`"/"`',
     )
     options_path = Flag[Any](
         "options-path",
         REQUEST_PATH,
         None,
-        "a path to which an auto-detected check also sends an OPTIONS request, to bypass "
-        "caches; status 501 and any status below 500 count as healthy",
+        "a path to which an auto-detected check also sends OPTIONS, to bypass caches",
         "none",
     )
 
@@ -173,8 +170,7 @@ class HttpCheckKeys:
         "expect",
         list_of(integer(100, 599)),
         None,
-        "the HTTP status codes that count as healthy, as a range `[lowest, highest]`; append "
-        "further pairs to accept several ranges",
+        "the healthy HTTP status codes, as one or more pairs of lowest and highest",
     )
 
 
@@ -239,8 +235,7 @@ class RequestKeys:
         "server-name",
         HOST,
         None,
-        "the host name that the TLS certificate must be valid for, if it differs from "
-        "`host-header`",
+        "the name that the TLS certificate must be valid for",
         "`host-header`, otherwise the address",
     )
 
@@ -299,7 +294,7 @@ class RedisKeys:
         "role",
         choice(*ROLES),
         None,
-        "the replication role that each endpoint must have to be healthy; it needs a `redis` check",
+        "the replication role that a `redis` check requires",
         "any",
     )
 
@@ -323,15 +318,13 @@ class PolicyKeys:
         "record",
         choice(*RECORD_KINDS),
         None,
-        "what to publish: the `address` of each healthy endpoint (A and AAAA records), or a "
-        "`CNAME` to the host name of one healthy endpoint",
+        "whether to publish A and AAAA records, or a [CNAME](../guides/cname-targets.md)",
     )
     ttl = Flag[Any](
         "ttl",
         whole_seconds(1, 86400),
         None,
-        "TTL of the DNS records; resolvers may return a withdrawn address for this long after "
-        "a failover",
+        "the [TTL](../failover-time.md#choosing-a-ttl) of the records",
         "the top-level `ttl`; without that, an existing record keeps its TTL and a new one gets 60",
     )
     proxied = Flag[Any](
@@ -368,15 +361,13 @@ class PolicyKeys:
         "failback",
         choice(*FAILBACKS),
         None,
-        "whether a recovered address is published again automatically (`auto`) or only after "
-        "your approval (`manual`)",
+        "with `manual`, a recovered address waits for your approval",
     )
     fallback = Flag[Any](
         "fallback",
         list_of(HOST),
         None,
-        "the addresses or host names to publish when all endpoints are unhealthy and "
-        '`when-all-down = "fallback"`',
+        'what `when-all-down = "fallback"` publishes',
     )
     min_published = Flag[Any](
         "min-published",
@@ -389,16 +380,15 @@ class PolicyKeys:
         "enough",
         integer(0, ADDRESSES_MAX),
         None,
-        "how many addresses must be healthy for the load balancer to be reported as healthy "
-        "rather than degraded; 0 means all. Use 1 for a database where only the primary "
-        "passes the check",
+        "how many addresses must be up for the name to be reported as healthy rather than "
+        "degraded; 0 means all",
     )
     max_withdraw = Flag[Any](
         "max-withdraw",
         SHARE,
         None,
-        "withdrawal limit for this name: the percentage of its addresses that may be "
-        "withdrawn per guard window without approval",
+        "the share of this name's addresses that may be withdrawn per guard window without "
+        "approval",
     )
 
 
@@ -409,8 +399,7 @@ class EndpointKeys:
         "site",
         SITE,
         None,
-        "the default site (data center or availability zone) of endpoints that do not set "
-        "their own",
+        "the [site](#sites) of endpoints that do not set their own",
         "none",
     )
 
