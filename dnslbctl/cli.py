@@ -350,7 +350,8 @@ def parse(words: Sequence[str]) -> Invocation:
         _resolve_output(given, name)
         check_options(Invocation(name, arguments, given))
         if name != "raft":
-            _validate_arguments(verb, arguments, given)
+            _validate_arguments(verb, arguments)
+            _validate_command_options(verb, given)
     return Invocation(name, arguments, given)
 
 
@@ -420,10 +421,8 @@ def _take_options(
     return rest
 
 
-def _validate_arguments(verb: CommandSpec, arguments: list[str], given: dict[str, str]) -> None:
-    """Validate a command's arguments and its own options, raising `UsageError` on the
-    first error.
-    """
+def _validate_arguments(verb: CommandSpec, arguments: list[str]) -> None:
+    """Validate a command's arguments, raising `UsageError` on the first error."""
     # An empty argument usually comes from an unset shell variable.
     if len([word for word in arguments if word.strip()]) < verb.least:
         listed = _LISTED_BY.get(verb.completes)
@@ -434,6 +433,10 @@ def _validate_arguments(verb: CommandSpec, arguments: list[str], given: dict[str
     if len(arguments) > verb.most:
         surplus = " ".join(arguments[verb.most :])
         raise UsageError(f"unexpected argument {surplus!r} for {verb.name}", verb.name)
+
+
+def _validate_command_options(verb: CommandSpec, given: dict[str, str]) -> None:
+    """Validate a command's own options, raising `UsageError` on the first error."""
     for one, other in (("--watch", "--at"), ("--watch", "--csv"), ("--csv", "--json")):
         if one in given and other in given:
             raise UsageError(f"{one} and {other} cannot be combined", verb.name)

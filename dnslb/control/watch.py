@@ -221,23 +221,7 @@ def delta_between(
     compared as bytes, because agents can change their votes without changing the health state.
     ``ages`` selects whether to compare the members' last-contact times, which change constantly.
     """
-    parts: dict[str, object] = {}
-    if old.message is not new.message and _stable_fields(old.message) != _stable_fields(
-        new.message
-    ):
-        parts["status"] = _status(new)
-    if old.status.agents is not new.status.agents and old.status.agents != new.status.agents:
-        parts["agents"] = _agents(new)
-    if _members(old, ages=ages) != _members(new, ages=ages):
-        parts["members"] = serializers.member_messages(new.cluster)
-    ours = old.led is None and new.led is None
-    others = old.status.changes != new.status.changes if ours else old.led is not new.led
-    if others or old.earlier is not new.earlier:
-        parts["changes"] = _changes(new)
-    if old.status.operator != new.status.operator:
-        parts["orders"] = serializers.active_command_messages(new.status)
-    if events := _events(new, old.log_seq):
-        parts["events"] = events
+    parts = _changed_parts(old, new, ages=ages)
     if old.status is new.status:
         return Delta(old.status, new.status, new.now, parts)
     monitors = _changed_votes(old.status, new.status)
@@ -255,6 +239,28 @@ def delta_between(
                 voted.setdefault(name, set()).add(index)
     frozen = {name: frozenset(indexes) for name, indexes in voted.items()}
     return Delta(old.status, new.status, new.now, parts, changed, frozen)
+
+
+def _changed_parts(old: WatchState, new: WatchState, *, ages: bool) -> dict[str, object]:
+    """Return the fields of a delta event that do not describe load balancers."""
+    parts: dict[str, object] = {}
+    if old.message is not new.message and _stable_fields(old.message) != _stable_fields(
+        new.message
+    ):
+        parts["status"] = _status(new)
+    if old.status.agents is not new.status.agents and old.status.agents != new.status.agents:
+        parts["agents"] = _agents(new)
+    if _members(old, ages=ages) != _members(new, ages=ages):
+        parts["members"] = serializers.member_messages(new.cluster)
+    ours = old.led is None and new.led is None
+    others = old.status.changes != new.status.changes if ours else old.led is not new.led
+    if others or old.earlier is not new.earlier:
+        parts["changes"] = _changes(new)
+    if old.status.operator != new.status.operator:
+        parts["orders"] = serializers.active_command_messages(new.status)
+    if events := _events(new, old.log_seq):
+        parts["events"] = events
+    return parts
 
 
 def _members(sight: WatchState, *, ages: bool) -> tuple[MemberView, ...]:

@@ -688,6 +688,14 @@ class ZoneWatch:
                 seen.append(ConfirmedRRset(expected, mono - expected.applied_mono))
                 for server in self._servers.values():
                     server.expect({}, {key})
+        self._report_state(self._verification_report(servers, mono), tuple(seen))
+        if not self._expected:
+            self._over.set()
+
+    def _verification_report(
+        self, servers: Collection[ServerWatch], mono: float
+    ) -> VerificationReport:
+        """Describe the zone's name servers, of which ``servers`` are the reachable ones."""
         cut_off = [
             (f"{one.server} {one.unreachable}", one.unreachable.not_serving)
             for one in self._servers.values()
@@ -698,24 +706,20 @@ class ZoneWatch:
         watch = self._watch
         is_new_here = any(server.is_own and not server.missing for server in servers)
         lags = {
-            one: one.to_lag(mono, watch.timeout_s, watch.reload_s, is_new_here=is_new_here)
+            one: lag
             for one in servers
+            if (lag := one.to_lag(mono, watch.timeout_s, watch.reload_s, is_new_here=is_new_here))
         }
-        state = VerificationReport(
+        return VerificationReport(
             self.zone,
-            lagging=tuple(lag for lag in lags.values() if lag is not None),
+            lagging=tuple(lags.values()),
             unasked=unasked if servers else (),
             not_serving=tuple(why for why, responds in cut_off if responds and servers),
             unverified=None if servers else "; ".join(unasked),
-            answered=self._addresses_served_by_lagging(
-                [one for one, lag in lags.items() if lag], servers
-            ),
-            silent=bool(lags) and all(lag is not None and lag.silent for lag in lags.values()),
+            answered=self._addresses_served_by_lagging(list(lags), servers),
+            silent=bool(servers) and sum(lag.silent for lag in lags.values()) == len(servers),
             queried=tuple(str(one.server) for one in servers),
         )
-        self._report_state(state, tuple(seen))
-        if not self._expected:
-            self._over.set()
 
     def _addresses_served_by_lagging(
         self, late: Collection[ServerWatch], servers: Collection[ServerWatch]

@@ -363,24 +363,22 @@ class CommandActions(App[None]):
             return
         if about is not None:
             asked = self.picture.held_changes_of_alert(about)
-            if len(asked) > 1:
-                await self.open_form(approvals.bulk_approval_form(about["sentence"], asked))
-                return
-            wanted = asked[0] if asked else None
         else:
             marked = self.marks["changes"].keys if self.active == "changes" else {}
-            asked = [change for id_ in marked if (change := self.picture.held_change(str(id_)))]
-            if len(asked) > 1:
-                await self.open_form(approvals.bulk_approval_form("", asked))
-                return
-            wanted = asked[0] if asked else self.picture.held_change(str(self.selected_key()))
+            asked = self._held_changes(marked) or self._held_changes([self.selected_key()])
         held = [c for c in self.picture.changes if c["state"] == "held"]
-        if wanted is None and (self.active in ("now", "changes") or not held):
+        if len(asked) > 1:
+            title = "" if about is None else about["sentence"]
+            await self.open_form(approvals.bulk_approval_form(title, asked))
+        elif not asked and (self.active in ("now", "changes") or not held):
             self._notify_once(
                 "the selected row has no held change" if held else "no change is awaiting approval"
             )
         else:
-            await self.open_form(approvals.approval_form(wanted or held[0], self.picture))
+            await self.open_form(approvals.approval_form((asked or held)[0], self.picture))
+
+    def _held_changes(self, keys: Iterable[object]) -> list[messages.Change]:
+        return [change for key in keys if (change := self.picture.held_change(str(key)))]
 
     async def action_repair(self) -> None:
         """Show shell commands that help to fix the selected alert, or to restart an unreachable

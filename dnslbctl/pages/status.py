@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.alert_kinds import Kind, entry_of
@@ -84,26 +84,8 @@ def status_page(
         rows.append(("flapping", (flapping, "warn")))
     rows += _override_rows(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
-    if status["role"] == "waiting" and not status["agents"]:
-        rows.append(("agents", "none until this member is part of a cluster"))
-    elif status["role"] != "removed":
-        rows.append(("agents", *_agents(status["agents"])))
-    if members and status["election"] == "raft":
-        voters = quorum_summary(members, status)
-        rows.append(("members", (text_of(voters), voters[-1][1])))
-    rows.append(("changes", *_changes_summary(status)))
-    if newest := last_write(changes, lambda then: since(then, at)):
-        rows.append(("last write", text_of(newest)))
-    if times_s := failover_times_s(changes):
-        summary = summarize_failover_times(times_s)
-        rows.append(
-            (
-                "time to withdraw",
-                f"{summary} (including delays and retries)",
-            )
-        )
-    if cached := still_cached(changes, from_time(at)):
-        rows.append(("caches", (cached, "warn")))
+    rows += _cluster_rows(status, members)
+    rows += _change_rows(status, changes)
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
     if status["gate"] and status["role"] == "leader":
         rows.append(("startup", (status["gate"], "warn")))
@@ -112,6 +94,32 @@ def status_page(
     if status["troubled"]:
         lines += ["", *_unhealthy_names_table(status, terminal)]
     return lines
+
+
+def _cluster_rows(
+    status: messages.Status, members: Sequence[messages.Member]
+) -> Iterator[Sequence[Cell]]:
+    if status["role"] == "waiting" and not status["agents"]:
+        yield "agents", "none until this member is part of a cluster"
+    elif status["role"] != "removed":
+        yield "agents", *_agents(status["agents"])
+    if members and status["election"] == "raft":
+        voters = quorum_summary(members, status)
+        yield "members", (text_of(voters), voters[-1][1])
+
+
+def _change_rows(
+    status: messages.Status, changes: Sequence[messages.Change]
+) -> Iterator[Sequence[Cell]]:
+    at = status["at"]
+    yield "changes", *_changes_summary(status)
+    if newest := last_write(changes, lambda then: since(then, at)):
+        yield "last write", text_of(newest)
+    if times_s := failover_times_s(changes):
+        summary = summarize_failover_times(times_s)
+        yield "time to withdraw", f"{summary} (including delays and retries)"
+    if cached := still_cached(changes, from_time(at)):
+        yield "caches", (cached, "warn")
 
 
 def _held_for_healthy_names(
@@ -442,7 +450,7 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     # `unasked` field.
     if strangers is None:
         strangers = not_serving(zone["unasked"])
-    text += "".join(f"; {one}" for one in strangers)
+    text = "; ".join([text, *strangers])
     if zone["error"]:
         attempts = f"{zone['failures']:,} attempts" if zone["failures"] > 1 else "attempt"
         text += f"; the last {attempts} failed"

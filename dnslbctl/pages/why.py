@@ -63,26 +63,7 @@ def why_page(
     the held changes that an operator rejected.
     """
     past = not (why["endpoints"] or why.get("sources") or (why["frozen"] and not in_past))
-    name = terminal.paint(sanitize(why["name"]), "bold")
-    if past:
-        lines = [f"{name}  as of {clock(why['at'], now)}"]
-    else:
-        mark, tone = STATES[why["state"]]
-        state = terminal.paint(f"[{terminal.mark(mark)} {why['state']}]", tone)
-        if why["published"] is not None and set(why["published"]) != set(why["desired"]):
-            state += f"  {terminal.paint('[DNS out of sync]', 'warn')}"
-        lines = [f"{name}  {state}  at {clock(why['at'], now)}"]
-    if why["sentence"] != why["frozen"]:
-        lines += paragraph(_capital(why["sentence"]), terminal)
-    if why["frozen"]:
-        frozen = f"This name is NOT UPDATED, because {sanitize(why['frozen'])}"
-        lines += [terminal.paint(line, "bad") for line in paragraph(frozen, terminal)]
-    for blocker in why.get("blockers", ()):
-        text = f"CANNOT FAIL OVER: {sanitize(blocker)}"
-        lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
-    for note in why.get("notes", ()):
-        lines += paragraph(f"Note: {sanitize(note)}", terminal)
-    lines.append("")
+    lines = [_title(why, now, terminal, past=past), *_explanation(why, terminal), ""]
     lines += table(("", ""), _summary_rows(why, now, in_past=in_past), terminal)
     under_way = [
         change
@@ -111,6 +92,30 @@ def why_page(
         lines += ["", terminal.paint("earlier decisions, newest first", "bold")]
         lines += _decisions_table(why["history"][-_EARLIER_MAX:], now, terminal)
     return lines
+
+
+def _title(why: messages.Why, now: str, terminal: Terminal, *, past: bool) -> str:
+    name = terminal.paint(sanitize(why["name"]), "bold")
+    if past:
+        return f"{name}  as of {clock(why['at'], now)}"
+    mark, tone = STATES[why["state"]]
+    state = terminal.paint(f"[{terminal.mark(mark)} {why['state']}]", tone)
+    if why["published"] is not None and set(why["published"]) != set(why["desired"]):
+        state += f"  {terminal.paint('[DNS out of sync]', 'warn')}"
+    return f"{name}  {state}  at {clock(why['at'], now)}"
+
+
+def _explanation(why: messages.Why, terminal: Terminal) -> Iterator[str]:
+    """Yield the lines that explain the decision, and whatever keeps it from reaching DNS."""
+    if why["sentence"] != why["frozen"]:
+        yield from paragraph(_capital(why["sentence"]), terminal)
+    problems = [f"CANNOT FAIL OVER: {blocker}" for blocker in why.get("blockers", ())]
+    if why["frozen"]:
+        problems.insert(0, f"This name is NOT UPDATED, because {why['frozen']}")
+    for problem in problems:
+        yield from (terminal.paint(line, "bad") for line in paragraph(sanitize(problem), terminal))
+    for note in why.get("notes", ()):
+        yield from paragraph(f"Note: {sanitize(note)}", terminal)
 
 
 def _decisions_table(

@@ -233,12 +233,7 @@ class ViewModel:
         last = self.events[-1]["seq"] if self.events else 0
         self.events.extend(one for one in event.get("events", ()) if one["seq"] > last)
         if "changes" in event:
-            oldest_first = sorted(self.changes, key=itemgetter("created_at"))
-            self.newest_changes = {change["id"]: change for change in oldest_first}
-            self._open = {}
-            for change in self.changes:
-                if change["state"] in OPEN:
-                    self._open.setdefault(change["name"], []).append(change)
+            self._index_changes()
         changed = _PARTS & event.keys()
         if not event.keys().isdisjoint(("lbs", "gone", "rows")):
             self._counts = None
@@ -254,6 +249,14 @@ class ViewModel:
             self._complete_attention()
         self.known = True
         return changed
+
+    def _index_changes(self) -> None:
+        oldest_first = sorted(self.changes, key=itemgetter("created_at"))
+        self.newest_changes = {change["id"]: change for change in oldest_first}
+        self._open = {}
+        for change in self.changes:
+            if change["state"] in OPEN:
+                self._open.setdefault(change["name"], []).append(change)
 
     def _complete_attention(self) -> None:
         """Add the `about` field to alerts from older daemons, which do not send it."""

@@ -6,7 +6,7 @@ are never truncated.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from dnslb.api.codec import from_time
 from dnslb.api.text import JOINERS, plural
@@ -248,40 +248,52 @@ def table(
     A cell is a string or a `Span`. `right` lists the right-aligned columns. An all-empty header is
     omitted, and so is the `optional` column if all its cells are empty.
     """
-    laid = [[_cell(cell) for cell in row] for row in rows]
+    laid = [list(map(_cell, row)) for row in rows]
     titles = [(title, "bold") for title in header]
     if optional is not None and not any(row[optional][0] for row in laid):
         for row in (titles, *laid):
             del row[optional]
         right = [i - (i > optional) for i in right if i != optional]
     every = [titles, *laid] if any(header) else laid
-    fixed = max((len(row) for row in every), default=1) - 1
+    fixed = max(map(len, every), default=1) - 1
     widths = [max(display_width(row[i][0]) for row in every) for i in range(fixed)]
     used = indent + sum(widths) + 2 * fixed
     left = (terminal.width - used) if terminal.width else 10**9
     if titles and left < _FLEXIBLE_MIN:
-        prose_widths = [display_width(row[fixed][0]) for row in laid if row[fixed][0]]
-        if not prose_widths or max(*prose_widths, display_width(titles[-1][0])) > left:
+        texts = [row[fixed][0] for row in laid]
+        if not any(texts) or max(map(display_width, [*texts, titles[-1][0]])) > left:
             # Omit the title of the last column, because its text is printed below each row.
             titles[-1] = ("", "")
     lines: list[str] = []
     for row in every:
-        start = " " * indent
-        for i in range(fixed):
-            text, tone = row[i]
-            space = " " * (widths[i] - display_width(text))
-            painted = terminal.paint(text, tone)
-            start += (space + painted if i in right else painted + space) + "  "
-        text, tone = row[fixed]
-        if left >= _FLEXIBLE_MIN or display_width(text) <= left:
-            prose = wrap(text, left) if terminal.width else [text]
-            margin = " " * used
-        else:  # The last column does not fit beside the others, so print it below them.
-            prose = ["", *wrap(text, max((terminal.width or 80) - indent - 4, 20))]
-            margin = " " * (indent + 4)
-        lines.append((start + terminal.paint(prose[0], tone)).rstrip())
-        lines.extend(margin + terminal.paint(line, tone) for line in prose[1:] if line)
+        start = " " * indent + _aligned(row, widths, right, terminal)
+        lines += _row_lines(start, row[fixed], terminal, used=used, left=left, indent=indent)
     return lines
+
+
+def _aligned(row: Line, widths: Sequence[int], right: Sequence[int], terminal: Terminal) -> str:
+    """Pad the leading cells of a table row to ``widths``, each followed by the column gap."""
+    line = ""
+    for i, width in enumerate(widths):
+        text, tone = row[i]
+        space, painted = " " * (width - display_width(text)), terminal.paint(text, tone)
+        line += (space + painted if i in right else painted + space) + "  "
+    return line
+
+
+def _row_lines(
+    start: str, last: Span, terminal: Terminal, *, used: int, left: int, indent: int
+) -> Iterator[str]:
+    """Yield a table row: ``start``, which is ``used`` columns wide, and the wrapped last cell."""
+    text, tone = last
+    if left >= _FLEXIBLE_MIN or display_width(text) <= left:
+        prose = wrap(text, left) if terminal.width else [text]
+        margin = " " * used
+    else:  # The last column does not fit beside the others, so print it below them.
+        prose = ["", *wrap(text, max((terminal.width or 80) - indent - 4, 20))]
+        margin = " " * (indent + 4)
+    yield (start + terminal.paint(prose[0], tone)).rstrip()
+    yield from (margin + terminal.paint(line, tone) for line in prose[1:] if line)
 
 
 def _cell(cell: Cell) -> Span:

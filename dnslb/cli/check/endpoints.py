@@ -247,20 +247,7 @@ def _origins(
     for one in tried:
         by_name.setdefault(one.name, []).append(one)
     for name, attempts in by_name.items():
-        checks = [check for one in attempts if not one.is_visit for check in one.checks]
-        detecting = [check for one in attempts if one.is_visit for check in one.checks]
-        seen = [
-            detection_result(check, results[check.monitor].failure)
-            for check in detecting
-            if not is_options_check(check.monitor)
-        ]
-        if (way := detect_check(seen)) is not None:
-            hosts = {one.host for one in healthy_results(way.protocol, seen)}
-            checks += [
-                check
-                for check in detecting
-                if check.monitor.protocol == way.protocol and check.monitor.host in hosts
-            ]
+        checks = _checks_in_effect(attempts, results)
         passing: list[PassingCheck] = [
             passing_check(check, response)
             for check in checks
@@ -274,6 +261,27 @@ def _origins(
         ]
         for note, sentence in summarize_origins(unreached_applications(passing)):
             yield name, note, sentence
+
+
+def _checks_in_effect(
+    attempts: list[_Attempt], results: dict[Monitor, CheckResult]
+) -> list[Endpoint]:
+    """Return a load balancer's explicit checks, and those that auto-detection would select."""
+    checks = [check for one in attempts if not one.is_visit for check in one.checks]
+    detecting = [check for one in attempts if one.is_visit for check in one.checks]
+    seen = [
+        detection_result(check, results[check.monitor].failure)
+        for check in detecting
+        if not is_options_check(check.monitor)
+    ]
+    if (way := detect_check(seen)) is not None:
+        hosts = {one.host for one in healthy_results(way.protocol, seen)}
+        checks += [
+            check
+            for check in detecting
+            if check.monitor.protocol == way.protocol and check.monitor.host in hosts
+        ]
+    return checks
 
 
 def _collect_failures(

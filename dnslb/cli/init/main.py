@@ -70,19 +70,7 @@ def run(argv: Sequence[str]) -> int:
     Raises `DnslbError` if the configuration is incomplete or a name could not fail over.
     """
     given = parse_arguments(argv, INIT.options, USAGE)
-    if not given.words:
-        raise DnslbError(
-            f"expected at least one name, as in dnslb init www.example.org\nusage: {USAGE}"
-        )
-    if len(given.words) > NAMES_MAX:
-        raise DnslbError(
-            f"too many names: init accepts at most {NAMES_MAX} names at once, but "
-            f"{len(given.words)} were given"
-        )
-    wanted = tuple(dict.fromkeys(map(_parse_name_argument, given.words)))
-    for name, count in Counter(one.name for one in wanted).items():
-        if count > 1:
-            raise DnslbError(f"{name} is given twice, with different ports or paths")
+    wanted = _parse_names(given.words)
     path = given[OUTPUT]
     if path is not None and os.path.lexists(path) and not has_only_comments(path):
         raise DnslbError(
@@ -101,6 +89,36 @@ def run(argv: Sequence[str]) -> int:
         raise DnslbError("; ".join(map(describe_findings, sites)))
     sites = run_async(partial(choose_service_checks, sites))
     text = _emit_config(sites, given[INIT_OWNER_ID], entered, path)
+    _require_complete(sites)
+    code = _run_plan(text, path)
+    other = next((site for site in sites if site.owner_id), None)
+    _print_to_stderr(
+        f"Next: {start_command(path)}"
+        if other is None
+        else f"warning: {other_owner_warning(other)}"
+    )
+    return code
+
+
+def _parse_names(words: Sequence[str]) -> tuple[RequestedName, ...]:
+    if not words:
+        raise DnslbError(
+            f"expected at least one name, as in dnslb init www.example.org\nusage: {USAGE}"
+        )
+    if len(words) > NAMES_MAX:
+        raise DnslbError(
+            f"too many names: init accepts at most {NAMES_MAX} names at once, but "
+            f"{len(words)} were given"
+        )
+    wanted = tuple(dict.fromkeys(map(_parse_name_argument, words)))
+    for name, count in Counter(one.name for one in wanted).items():
+        if count > 1:
+            raise DnslbError(f"{name} is given twice, with different ports or paths")
+    return wanted
+
+
+def _require_complete(sites: Sequence[SurveyedName]) -> None:
+    """Raise `DnslbError` if the configuration for ``sites`` needs editing before it can run."""
     if missing := sites[0].place.missing:
         raise DnslbError(f"the configuration is incomplete: {missing}")
     if not any(site.has_endpoints for site in sites):
@@ -110,14 +128,6 @@ def run(argv: Sequence[str]) -> int:
             "the configuration is incomplete, because no health check works for "
             f"{join_limited(unchecked, 5)}; its comments explain why"
         )
-    code = _run_plan(text, path)
-    other = next((site for site in sites if site.owner_id), None)
-    _print_to_stderr(
-        f"Next: {start_command(path)}"
-        if other is None
-        else f"warning: {other_owner_warning(other)}"
-    )
-    return code
 
 
 def _look_up(

@@ -491,16 +491,7 @@ def _print_json(
 
 def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config) -> int:
     open_changes = _open_changes(status)
-    # These were already printed as warnings about the configuration.
-    printed = {(one.kind, name) for name, one in find_pitfalls(config.loadbalancers)}
-    for row in _problems(status):
-        if row.part_of is not None or (row.kind, row.subject) in printed:
-            continue
-        print(f"{row.severity}: {row.sentence}")
-        if "dnslbctl" not in row.next:  # Skip dnslbctl advice, since no daemon may be running.
-            print(f"  next: {row.next}")
-    for finding in _errors(refusals):
-        print(f"critical: {finding}")
+    _print_problems(status, refusals, config)
     _print_notes(_notes(status, refusals))
     _print_unhealthy_endpoints(status)
     if unread := sorted(_unread_names(status) | _names_in_failed_zones(status)):
@@ -528,6 +519,19 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
     if advice := run_async(partial(apply_advice, config, net_changes(open_changes))):
         print(advice)
     return 2
+
+
+def _print_problems(status: Status, refusals: list[ProviderFinding], config: Config) -> None:
+    # These were already printed as warnings about the configuration.
+    printed = {(one.kind, name) for name, one in find_pitfalls(config.loadbalancers)}
+    for row in _problems(status):
+        if row.part_of is not None or (row.kind, row.subject) in printed:
+            continue
+        print(f"{row.severity}: {row.sentence}")
+        if "dnslbctl" not in row.next:  # Skip dnslbctl advice, since no daemon may be running.
+            print(f"  next: {row.next}")
+    for finding in _errors(refusals):
+        print(f"critical: {finding}")
 
 
 def _print_unhealthy_endpoints(status: Status) -> None:

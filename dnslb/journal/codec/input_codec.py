@@ -401,8 +401,7 @@ class EventWriter:
                     self._newest[f"sighted {sighting.zone}"] = event, now
             case ZoneResultBatch(answers):
                 for answer in answers:
-                    if isinstance(answer, PublicationChecked):
-                        self.remember(answer, now)
+                    self.remember(answer, now)
 
     def _forget_propagation_results(self) -> None:
         for known in [one for one in self._newest if one.startswith("sighted ")]:

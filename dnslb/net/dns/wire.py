@@ -415,14 +415,7 @@ class TsigVerifier:
                 raise BadMessage("the response is signed with an unknown key")
             return None
         if tsig is None:
-            self._unsigned += 1
-            if self._is_first or self._unsigned > UNSIGNED_MAX:
-                raise NotSigned("the response is not signed")
-            if is_last:
-                raise NotSigned("the last message of the response is not signed")
-            if self._context is None:
-                self._context = hmac.new(signer.secret, _sized(self._mac), signer.digest)
-            self._context.update(wire)
+            self._add_unsigned(wire, signer, is_last=is_last)
             return None
         algorithm, times, mac, original_id, error = _tsig_data(wire, tsig)
         if tsig.owner != signer.name:
@@ -448,6 +441,17 @@ class TsigVerifier:
             raise BadMessage("the response's TSIG timestamp is outside the allowed clock skew")
         self._mac, self._context, self._is_first, self._unsigned = mac, None, False, 0
         return signed_wall
+
+    def _add_unsigned(self, wire: bytes, signer: Signer, *, is_last: bool) -> None:
+        """Accept an unsigned message of a zone transfer, which the next signature must cover."""
+        self._unsigned += 1
+        if self._is_first or self._unsigned > UNSIGNED_MAX:
+            raise NotSigned("the response is not signed")
+        if is_last:
+            raise NotSigned("the last message of the response is not signed")
+        if self._context is None:
+            self._context = hmac.new(signer.secret, _sized(self._mac), signer.digest)
+        self._context.update(wire)
 
 
 def _sized(mac: bytes) -> bytes:

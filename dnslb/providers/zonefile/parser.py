@@ -360,23 +360,17 @@ class _Scan:
         owner = self.owner[:-1]
         if self.notes_owners:
             self.owners.add((owner, rtype))
+        own_ttl = None if ttl is None else _to_seconds(ttl)
         is_ours, is_soa = self.owner in self._wanted, rtype == "SOA" and owner == self.zone
         if is_ours:
             self._check_owner(start)
-        if rtype in _CUT_TYPES and (owner != self.zone or rtype == "DNAME"):
-            self.cuts[owner] = rtype
-        elif rtype == "NS":
-            for a, b in word_spans(self._text[data:end])[:1]:
-                self.servers.append(_absolute(self._text[data + a : data + b], self._origin)[:-1])
-        if rtype in _SIGNED_TYPES:
-            self.signed = self.signed or rtype
+        self._note_zone_structure(owner, rtype, data, end)
         if not (is_ours or is_soa):
             self._has_records = True
-            self._track_skipped_ttl(*self._track_ttl(None if ttl is None else _to_seconds(ttl)))
+            self._track_skipped_ttl(*self._track_ttl(own_ttl))
             return
         self._flush_text_block(start)
         words = [self._text[data + a : data + b] for a, b in word_spans(self._text[data:end])]
-        own_ttl = None if ttl is None else _to_seconds(ttl)
         if is_soa:
             self.soas += 1
             if own_ttl is None and self.default_ttl is None and self.last_ttl == NO_TTL:
@@ -401,6 +395,16 @@ class _Scan:
         )
         self._block_start = end
         self._has_records = False
+
+    def _note_zone_structure(self, owner: str, rtype: str, data: int, end: int) -> None:
+        """Note a delegation, a name server of the zone, or a sign that the zone is signed."""
+        if rtype in _CUT_TYPES and (owner != self.zone or rtype == "DNAME"):
+            self.cuts[owner] = rtype
+        elif rtype == "NS":
+            for a, b in word_spans(self._text[data:end])[:1]:
+                self.servers.append(_absolute(self._text[data + a : data + b], self._origin)[:-1])
+        if rtype in _SIGNED_TYPES:
+            self.signed = self.signed or rtype
 
     def _check_owner(self, start: int) -> None:
         """Reject a record that inherits its owner after $GENERATE, because servers disagree.

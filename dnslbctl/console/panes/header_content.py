@@ -64,9 +64,9 @@ def header_fields(rows: RowFormatter, width: int) -> list[Span]:
         parts.append((0, [("DRY RUN", "held")]))
     if status["provider"] is None:
         parts.append((2, [("no provider", "warn")]))
-    elif not status["fenced"]:
-        parts.append((1, [("unfenced", "warn")]))
-    if status["provider"] is not None:
+    else:
+        if not status["fenced"]:
+            parts.append((1, [("unfenced", "warn")]))
         parts.append((5, [(f"provider {sanitize(status['provider'])}", "dim")]))
     parts.append((5, [(f"version {sanitize(status['version'])}", "dim")]))
     parts.append((6, [(f"uptime {short_duration(_uptime_s(rows))}", "dim")]))

@@ -137,17 +137,7 @@ class BarRenderer:
         is the label of the `x` key, or "" if it does nothing. `marked` is the number of marked
         rows.
         """
-        hints = _HINTS[pane] if pane != "members" or raft else ()
-        if self._read_only:
-            hints = tuple(hint for hint in hints if hint[2] in _READ_ONLY_ACTIONS)
-        if marked:
-            hints = tuple(
-                (k, f"{w} {marked}" if a in _MULTISELECT_ACTIONS else w, a) for k, w, a in hints
-            )
-        if step:
-            hints = (("x", step, "decide"), *(hint for hint in hints if hint[0] != "x"))
-        if self._rows.picture.known and self._rows.picture.status["pauses"]:
-            hints = tuple((k, "Resume" if a == "pause" else w, a) for k, w, a in hints)
+        hints = self._hints(pane, raft=raft, step=step, marked=marked)
         text = Text(no_wrap=True, overflow="crop")
         last = _OPTIONAL_HINTS if pane in ("endpoints", "changes") and not self._read_only else ()
         for key, word, action in (*hints, *_MORE_HINTS, *last):
@@ -163,3 +153,18 @@ class BarRenderer:
             if text.cell_len > width:
                 return before
         return text
+
+    def _hints(self, pane: str, *, raft: bool, step: str, marked: int) -> tuple[Hint, ...]:
+        """Return the hints for a pane's own keys; the parameters are those of `key_bar`."""
+        hints = _HINTS[pane] if pane != "members" or raft else ()
+        if self._read_only:
+            hints = tuple(hint for hint in hints if hint[2] in _READ_ONLY_ACTIONS)
+        if marked:
+            hints = tuple(
+                (k, f"{w} {marked}" if a in _MULTISELECT_ACTIONS else w, a) for k, w, a in hints
+            )
+        if step:
+            hints = (("x", step, "decide"), *(hint for hint in hints if hint[0] != "x"))
+        if self._rows.picture.known and self._rows.picture.status["pauses"]:
+            hints = tuple((k, "Resume" if a == "pause" else w, a) for k, w, a in hints)
+        return hints

@@ -85,6 +85,12 @@ def _tokens(text: str, path: Path) -> Iterator[_NamedConfToken]:
         at, line = found.end(), line + found[0].count("\n")
 
 
+def _ends_with_block(words: list[str], around: tuple[Statement, ...]) -> bool:
+    """Return whether only a semicolon may follow the block of the statement ``words``."""
+    is_top = all(one.words[:1] == ("view",) for one in around)
+    return is_top and bool(words) and words[0] in _END_WITH_BLOCK
+
+
 class _Parser:
     """Parses a named.conf and the files that it includes. Raises `DnslbError` for syntax errors."""
 
@@ -118,32 +124,30 @@ class _Parser:
         path, statements = self._files[-1], list[Statement]()
         words: list[str] = []
         block: list[Statement] | None = None
-        line = 0
-        is_top = all(one.words[:1] == ("view",) for one in around)
+        line = 0  # where the current statement starts; 0 between statements
         for token in tokens:
-            if not words and block is None:
-                line = token.line
             mark = token.text if token.is_mark else ""
-            is_complete = block is not None and is_top and words and words[0] in _END_WITH_BLOCK
-            if (mark == "}" and (words or block is not None)) or (is_complete and mark != ";"):
+            if mark == ";":
+                if line:
+                    shown = words[:1] if words[:1] == ["secret"] else words
+                    statement = Statement(tuple(shown), tuple(block or ()), path, line)
+                    statements += self._expanded(statement, around)
+                words, block, line = [], None, 0
+            elif (mark == "}" and line) or (block is not None and _ends_with_block(words, around)):
                 break
-            if not mark:
-                words.append(token.text if words else token.text.lower())
-            elif mark == "{":
-                if len(around) >= BLOCKS_DEEP_MAX:
-                    raise DnslbError(f"{path}:{token.line}: blocks are nested too deeply")
-                head = Statement(tuple(words), (), path, token.line)
-                block = self._block(tokens, (*around, head), head)
             elif mark == "}":
                 if opened is None:
                     raise DnslbError(f"{path}:{token.line}: unexpected '}}'")
                 return statements
-            elif words or block is not None:
-                shown = words[:1] if words[:1] == ["secret"] else words
-                statement = Statement(tuple(shown), tuple(block or ()), path, line)
-                statements += self._expanded(statement, around)
-                words, block = [], None
-        if words or block is not None:
+            elif mark == "{":
+                if len(around) >= BLOCKS_DEEP_MAX:
+                    raise DnslbError(f"{path}:{token.line}: blocks are nested too deeply")
+                head = Statement(tuple(words), (), path, token.line)
+                block, line = self._block(tokens, (*around, head), head), line or token.line
+            else:
+                words.append(token.text if words else token.text.lower())
+                line = line or token.line
+        if line:
             raise DnslbError(f"{path}:{line}: missing ';' after the statement that starts here")
         if opened is not None:
             raise DnslbError(f"{opened.location}: '{{' is never closed")

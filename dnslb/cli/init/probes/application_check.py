@@ -331,6 +331,12 @@ class _Search:
         options = await self._find_options_path(server, self._options_paths(health), health)
         if health is None and options is None and not self._given_path:
             health, options = await self._search_prefixes(server, pages)
+        return await self._best_check(server, health, options)
+
+    async def _best_check(
+        self, server: str, health: Evidence | None, options: Evidence | None
+    ) -> ApplicationCheck:
+        """Build the check from the GET and OPTIONS requests found, or from weaker substitutes."""
         if options is not None and self.limits_rate:
             # Drop the OPTIONS check on a rate-limited server: the daemon may send both checks at
             # once, and would count the resulting 503 as a failure.
