@@ -18,6 +18,7 @@ from typing import NamedTuple
 import msgspec
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import to_time
 from dnslb.api.messages import Status
 from dnslb.cli.cluster import certificate_renewal, host_file, systemd_and_address_checks
@@ -37,7 +38,6 @@ from dnslb.cli.framework.control_client import call_control_api
 from dnslb.config.load import default_control_socket, load_config
 from dnslb.config.syntax.errors import ConfigProblems, describe_found
 from dnslb.config.syntax.flag_types import Address, host_port
-from dnslb.election.raft.status import WAITING
 from dnslb.election.raft.storage.sibling_directories import SiblingMember, sibling_members
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
@@ -394,7 +394,7 @@ def _print_cluster_state(member_id: str) -> None:
         others = "" if leader["id"] == member_id else f"has joined the cluster, and {leader['id']} "
         print(f"{member_id} {others}is the leader.")
     for row in status["attention"]:
-        if row["kind"] == WAITING:
+        if row["kind"] == Kind.RAFT_WAITING:
             print(f"{row['sentence']}.")
             print(f"Next: {row['next']}")
 
@@ -406,7 +406,9 @@ async def _wait_for_status(socket: Path) -> Status:
     """
     status: Status = (await call_control_api(socket, "/status")).value
     with trio.move_on_after(ANSWER_S_MAX):
-        while not status["leader"] and WAITING not in {one["kind"] for one in status["attention"]}:
+        while not status["leader"]:
+            if any(one["kind"] == Kind.RAFT_WAITING for one in status["attention"]):
+                break
             await trio.sleep(LOOK_S)
             status = (await call_control_api(socket, "/status")).value
     return status

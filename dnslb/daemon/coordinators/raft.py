@@ -22,7 +22,7 @@ from dnslb.daemon.publish.cloned_cluster_fence import EpochCheckingFence
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member_assembly import MemberOptions, RaftElection
 from dnslb.election.raft.network.transport import dial_tcp
-from dnslb.election.raft.status import ADDRESS, LEADERLESS, REMOVED, MemberInfo
+from dnslb.election.raft.status.members import MemberInfo
 from dnslb.election.state_directory_monitor import STATE_DIRECTORY
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import Plan
@@ -77,7 +77,8 @@ class RaftCoordinator(Coordinator):
         self.successors = member.successors
         self._voting = VotingAgents(config.instance_id, member.voters)
         self.voters, self.sources = self._voting.agents, (member.source,)
-        self.own_alerts = frozenset((LEADERLESS, REMOVED, ADDRESS, CONFIG_REFUSED, STATE_DIRECTORY))
+        about_cluster = (Kind.RAFT_NO_LEADER, Kind.RAFT_REMOVED, Kind.RAFT_ADDRESS)
+        self.own_alerts = frozenset((*about_cluster, CONFIG_REFUSED, STATE_DIRECTORY))
         member.announce_config_digest(config.digest, partial(digest_parts, config))
         # Use the latest membership in the Raft log, even if it is not committed, because the other
         # members already count those voters.

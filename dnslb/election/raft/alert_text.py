@@ -10,7 +10,9 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
+from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER
+from dnslb.api.text import join_words
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 
 LISTED_MAX = 4
@@ -31,6 +33,10 @@ class AlertText(NamedTuple):
     facts: AlertFacts | None = NO_FACTS
 
 
+AlertsByKey = dict[tuple[Kind | PeerKind, str], AlertText]
+"""Alerts, keyed by kind and subject."""
+
+
 def add_voter_command(member_id: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the command that adds a member as a voter."""
     return f"{RAFT} add-voter {member_id} {address}"
@@ -49,7 +55,7 @@ def issue_certificate_step(member_id: str) -> str:
 def check_certificates_step(*member_ids: str) -> str:
     """Return the next step after a failed TLS handshake with the given members."""
     return (
-        f"check that {join_names([*member_ids, 'this member'])} have valid certificates from the "
+        f"check that {join_words([*member_ids, 'this member'])} have valid certificates from the "
         "same CA (raft-ca, raft-crt, raft-key)"
     )
 
@@ -207,7 +213,7 @@ def no_failure_tolerance_alert(
     """
     step = "start any member that is down, or fix the network between them; see dnslbctl members"
     if rejected:
-        step = f"resolve the raft-refused alert for {join_names(rejected)}"
+        step = f"resolve the raft-refused alert for {join_words(rejected)}"
     return AlertText(
         "warning",
         f"failure tolerance 0: {_join_truncated(_describe_disconnections(unreached), '; ')}. "
@@ -223,7 +229,7 @@ def _describe_disconnections(pairs: Collection[frozenset[str]]) -> list[str]:
     while left:
         [(one, _)] = Counter(sorted(name for pair in left for name in pair)).most_common(1)
         others = sorted(name for pair in left if one in pair for name in pair - {one})
-        texts.append(f"{one} is unreachable from {join_names(others)}")
+        texts.append(f"{one} is unreachable from {join_words(others)}")
         left = [pair for pair in left if one not in pair]
     return texts
 
@@ -236,7 +242,7 @@ def bootstrap_unreachable_alert(
     ``missing`` lists them, and ``causes`` says why they were not reached. ``known_step`` replaces
     the general advice if one of those failures has a known fix.
     """
-    names = join_names(sorted(missing))
+    names = join_words(sorted(missing))
     sentence = f"bootstrap is waiting for {names}, so DNS is not updated yet"
     they, their = ("it is", "its Raft address")
     if len(missing) > 1:
@@ -258,7 +264,7 @@ def missed_bootstrap_alert(me: str, address: str, there: str, cluster_id: str) -
 
 def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
     """Return the alert for a bootstrap in which some initial members are not voters yet."""
-    names, command = join_names(without_vote), f"{RAFT} remove-server {without_vote[0]}"
+    names, command = join_words(without_vote), f"{RAFT} remove-server {without_vote[0]}"
     return AlertText(
         "info",
         f"bootstrap is waiting for {names} to catch up with the leader, so DNS is not updated yet",
@@ -267,15 +273,10 @@ def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
     )
 
 
-def join_names(names: Sequence[str]) -> str:
-    """Join names as in prose: ``a``, ``a and b`` or ``a, b and c``."""
-    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
-
-
 def _format_choice(names: Sequence[str], count: int) -> str:
     """Format a choice of ``count`` names: ``m1 or m2``, ``m1 and m2`` or ``2 of m1, m2, m3``."""
     if len(names) <= count:
-        return join_names(names)
+        return join_words(names)
     if count == 1:
         return " or ".join(names)
     return f"{count} of {', '.join(names)}"

@@ -53,7 +53,9 @@ from dnslb.election.raft.peers.peer_queries import LOCAL_QUERY_PATHS, PROBE, Own
 from dnslb.election.raft.peers.report_relay import ReportRelay
 from dnslb.election.raft.peers.successor_probes import RaftSuccessors
 from dnslb.election.raft.peers.successor_ranking import rank_successors
-from dnslb.election.raft.status import ClusterStatus, MemberInfo, StoppedSibling
+from dnslb.election.raft.status.cluster_status import ClusterStatus
+from dnslb.election.raft.status.local_alerts import StoppedSibling
+from dnslb.election.raft.status.members import MemberInfo
 from dnslb.election.raft.storage.backup import take_backup
 from dnslb.election.raft.storage.lost_database_rewrite import (
     RESTART_ADVICE,
@@ -158,8 +160,8 @@ class RaftElection:
         """
         is_new = not self._journal.hard_state.cluster_id
         left = last_stopped_sibling(options.directory) if is_new else None
-        founds = options.bootstrap or options.me.id == min(options.first_members, default="")
-        self._stopped_sibling = left and StoppedSibling(left, founds)
+        is_asked = options.bootstrap or options.me.id == min(options.first_members, default="")
+        self._stopped_sibling = left and StoppedSibling(left, is_asked)
         if not options.bootstrap:
             return
         if self._stopped_sibling is not None:
@@ -197,7 +199,7 @@ class RaftElection:
             owner_id=options.owner_id,
             nonce=nonce,
             note=around.note,
-            rank_successors=lambda: rank_successors(self.node, self.status.inquiries),
+            rank_successors=lambda: rank_successors(self.node, self.status.poller),
         )
         self._membership = MembershipChanges(self.node, clock)
         self._operations = AsyncOperations()
@@ -227,12 +229,22 @@ class RaftElection:
             stop=around.stop,
         )
         self.source = ReportRelay(clock, send)
-        self.status = self._make_status(options)
+        self.status = ClusterStatus(
+            options.me,
+            self.node,
+            self._membership,
+            around.note,
+            self._forwarding,
+            self._removals,
+            self._cluster_bootstrap,
+            sibling=self._stopped_sibling,
+            dry_run=options.dry_run,
+            is_lease_unstable=self.elector.is_lease_unstable,
+        )
         self._dry_run = options.dry_run
         if options.dry_run:
             # Apply the committed entries. No election is due yet, so this sends no messages.
             self.node.member.tick(clock.now())
-        self._version = options.me.version
         self._connected: frozenset[str] = frozenset()
         self._agreed: tuple[str, tuple[str, ...]] = ("", ())
         self._active_configuration = RaftConfiguration()
@@ -257,21 +269,6 @@ class RaftElection:
             prove=prove,
             address=options.me.address,
             moved=options.moved,
-        )
-
-    def _make_status(self, options: MemberOptions) -> ClusterStatus:
-        return ClusterStatus(
-            options.me,
-            self.node,
-            self._membership,
-            self._clock,
-            self._around.note,
-            self._forwarding,
-            self._removals,
-            self._cluster_bootstrap,
-            beside=self._stopped_sibling,
-            dry_run=options.dry_run,
-            is_unsteady=self.elector.is_lease_unstable,
         )
 
     def close(self) -> None:
@@ -311,7 +308,7 @@ class RaftElection:
         """Notify all components after a Raft event, in the same turn of the event loop."""
         self.store.after_event()
         self.elector.after_event()
-        self.status.after_event()
+        self.status.leader_changes.after_event()
         self._forwarding.after_event()
         peers = self.node.transport.peers
         if peers != self._connected:
@@ -323,7 +320,7 @@ class RaftElection:
 
     def _check_agreement(self) -> None:
         without_cname = tuple(self.node.members_not_announcing(CNAME_SINCE))
-        agreed = self.status.agreed_digest(self.voters), without_cname
+        agreed = self.status.members.agreed_digest(self.voters), without_cname
         if agreed != self._agreed:
             self._agreed = agreed
             self._around.agreed(*agreed)
@@ -333,11 +330,11 @@ class RaftElection:
         for gone in before - peers:
             self.source.disconnected(gone)
             self.status.liveness.disconnected(gone)
-            self.status.inquiries.disconnected(gone)
+            self.status.poller.disconnected(gone)
             self._forwarding.disconnected(gone)
         for new in sorted(peers - before):
             self.status.connected(new)
-            self._forwarding.send(new, SoftwareInfoMessage(self._version, self.status.digest))
+            self._forwarding.send(new, self.status.members.own_software)
             self.source.connected(new)
 
     def _update_voters(self) -> bool:
@@ -360,12 +357,12 @@ class RaftElection:
             return
         match message:
             case SoftwareInfoMessage():
-                self.status.receive(peer, message)
+                self.status.members.software[peer] = message
                 self._check_agreement()
             case MonitorIdsMessage() | RelayedReport():
                 self.source.receive(peer, message)
             case LeaderAlerts() | LeaderAlertsWithFacts():
-                self.status.receive_alerts(peer, message)
+                self.status.shared_alerts.receive(peer, message)
             case MemberRemovedMessage():
                 self._removals.receive(message)
             case ClusterProgressMessage():
@@ -376,7 +373,7 @@ class RaftElection:
                 self._forwarding.receive(peer, message)
 
     def _on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:
-        self.status.on_connection_failure(peer, failure)
+        self.status.failures.record(peer, failure)
         if failure.removed:
             self._removals.on_handshake_refused(failure)
 
@@ -386,11 +383,11 @@ class RaftElection:
 
         ``parts`` returns the details that are compared if the digests differ.
         """
-        self.status.inquiries.parts = parts
-        if digest != self.status.digest:
-            self.status.digest = digest
+        self.status.poller.parts = parts
+        if digest != self.status.members.digest:
+            self.status.members.digest = digest
             for peer in self.node.transport.peers:
-                self._forwarding.send(peer, SoftwareInfoMessage(self._version, digest))
+                self._forwarding.send(peer, self.status.members.own_software)
             self._check_agreement()
 
     async def yield_to_other_config(self) -> None:
@@ -402,7 +399,7 @@ class RaftElection:
         member = self.node.member
         while True:
             await trio.sleep(LET_LEAD_S)
-            others = self.status.voters_with_other_config(member.configuration.voters)
+            others = self.status.members.voters_with_other_config()
             if member.role != "leader" or not others:
                 continue
             ranked = (one for one in await self.elector.rank_successors() if one in others)
@@ -429,7 +426,7 @@ class RaftElection:
         return await self._commands.execute(command)
 
     def view(self) -> ClusterView:
-        return self.status.view()
+        return self.status.members.view()
 
     async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply:
         """Execute a Raft admin command that another member forwarded to this leader."""
@@ -456,7 +453,7 @@ class RaftElection:
         if path == PROBE:
             return await self.successors.answer(parameters)
         if path in LOCAL_QUERY_PATHS:
-            return await self.status.inquiries.answer(path, self.own_alerts)
+            return await self.status.poller.answer(path, self.own_alerts)
         return await self._around.read(path, parameters)
 
     async def read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
@@ -490,7 +487,7 @@ class RaftElection:
 
     def set_alerts(self, rows: Sequence[StatusAlert]) -> None:
         """Set this member's alerts, which the other members also show while it is the leader."""
-        self.status.alerts = rows
+        self.status.shared_alerts.own = rows
 
     # ------------------------------------------------------------------------------ markers
 

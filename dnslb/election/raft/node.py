@@ -102,7 +102,7 @@ class RaftNode:
         self._moved = moved
         self._address = address
         self.transport = Transport(self, dial=dial, prove=prove, rng=rng)
-        self._clock = clock
+        self.clock = clock
         self._on_change = on_change
         self._on_refusal = on_refusal
         self._on_peer_message = on_peer_message
@@ -142,7 +142,7 @@ class RaftNode:
             with self._sleep_scope:
                 await trio.sleep_forever()
             due, self._sleep_scope = self._sleep_scope.deadline, trio.CancelScope()
-            if self._clock.now().mono >= due:
+            if self.clock.now().mono >= due:
                 self._execute_effects(self.member.tick(self._now()))
             if self._last.mono >= self._renewal_at:
                 self._renewal_at = self._last.mono + RENEWAL_S
@@ -169,7 +169,7 @@ class RaftNode:
 
     def _now(self) -> Now:
         """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
-        now = self._clock.now()
+        now = self.clock.now()
         if was_clock_set(self._last, now):
             self.member.drop_lease()
         self._last = now
@@ -220,7 +220,7 @@ class RaftNode:
         )
 
     def _disconnect_removed(self) -> None:
-        """As the leader, disconnect peers that are not members, after `FAREWELL_S`."""
+        """Disconnect the leader's peers that are not members, after `FAREWELL_S`."""
         leads = self.member.role == "leader"
         non_members = self.transport.peers.difference(self._others()) if leads else frozenset()
         if not non_members and not self._disconnecting:
@@ -403,7 +403,7 @@ class RaftNode:
         self._execute_effects(self.member.disconnected(peer, self._now()))
 
     def receive(self, peer: str, message: Message) -> None:
-        self._last_seen_mono[peer] = self._clock.now().mono
+        self._last_seen_mono[peer] = self.clock.now().mono
         if isinstance(message, PeerPayload):
             self._on_peer_message(peer, message.data)
             return

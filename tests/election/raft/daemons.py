@@ -18,7 +18,7 @@ from dnslb.api import legacy_text
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member_assembly import MemberOptions, RaftElection
 from dnslb.election.raft.network.transport import Dial, accept_any_peer
-from dnslb.election.raft.status import MemberInfo
+from dnslb.election.raft.status.members import MemberInfo
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.election.cluster import ClusterCommand, ClusterReply

@@ -324,7 +324,9 @@ async def test_alert_about_a_down_member_lasts_through_quorum_loss_until_it_reco
         await trio.sleep(13)
         # The daemon passes the leader's alerts on to the followers.
         text = a.rows["raft-silent", "c"]
-        a.member.status.alerts = [StatusAlert.new("warning", "raft-silent", "c", text, "")]
+        a.member.status.shared_alerts.own = [
+            StatusAlert.new("warning", "raft-silent", "c", text, "")
+        ]
         await trio.sleep(2)
         await made.shut(made.daemons[lost])
         for _ in range(30):

@@ -119,7 +119,7 @@ async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_agai
         await a.raft("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
         # Stop the messages, to hold the moment before the new leader's first one.
-        a.member.status._send = lambda peer, message: True
+        a.member.status.shared_alerts._send = lambda peer, message: True
         await b.raft("leadership_transfer_to_server", "a", "a:1")
         await trio.sleep(2.5)
         assert key not in b.rows
@@ -135,7 +135,7 @@ async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
         await trio.sleep(2.5)
         assert key in c.rows
         for one in (a, b):
-            one.member.status._send = lambda peer, message: True
+            one.member.status.shared_alerts._send = lambda peer, message: True
         await a.raft("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
         await b.raft("leadership_transfer_to_server", "a", "a:1")
@@ -167,8 +167,8 @@ async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
         async def refuse(path: str, alerts: object) -> bytes:
             raise CommandRefused(f"unknown question {path}")
 
-        monkeypatch.setattr(old.member.status.inquiries, "answer", refuse)
-        a.member.status.inquiries.disconnected("c")
+        monkeypatch.setattr(old.member.status.poller, "answer", refuse)
+        a.member.status.poller.disconnected("c")
         facts = AlertFacts(("h1", "h2"), "a.example", ("b.example",), "192.0.2.53:53", "a command")
         a.member.set_alerts((StatusAlert.new("critical", "outage", "x", "text", "step", facts),))
         await trio.sleep(ASK_EVERY_S + 2.5)

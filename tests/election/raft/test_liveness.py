@@ -12,7 +12,7 @@ import trio.testing
 from dnslb.election.raft.consensus.log import RaftServer
 from dnslb.election.raft.network import peer_messages
 from dnslb.election.raft.network.peer_messages import ClusterProgressMessage, MemberProgress
-from dnslb.election.raft.status import (
+from dnslb.election.raft.status.connectivity import (
     REPORT_AGE_S_MAX,
     PeerContact,
     disconnected_pairs,

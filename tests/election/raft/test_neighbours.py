@@ -11,11 +11,11 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.election.raft.consensus.core import bootstrap_cluster
 from dnslb.election.raft.consensus.log import RaftLog
-from dnslb.election.raft.status import WAITING
 from dnslb.election.raft.storage import sibling_directories
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.state_directory import StateDirectory
@@ -109,10 +109,12 @@ async def test_bootstrap_is_refused_next_to_the_directory_of_a_stopped_member(
         c = await made.open("c", bootstrap=True)
         await trio.sleep(2)
         assert c.member.view().role == "waiting"
-        assert (WAITING, "c") in c.rows
-        assert c.severities[WAITING, "c"] == "critical"
+        assert (Kind.RAFT_WAITING, "c") in c.rows
+        assert c.severities[Kind.RAFT_WAITING, "c"] == "critical"
         # Both ended in the same moment, so either may count as the last one that ran.
-        assert any(f'instance-identifier = "{one}"' in c.steps[WAITING, "c"] for one in "ab")
+        assert any(
+            f'instance-identifier = "{one}"' in c.steps[Kind.RAFT_WAITING, "c"] for one in "ab"
+        )
         await made.shut(c)
         for name in "ab":
             shutil.move(tmp_path / name, tmp_path / f"{name}.away")
@@ -127,12 +129,12 @@ async def test_waiting_node_suggests_the_id_of_a_stopped_sibling_member(
     async with raft_cluster(tmp_path) as (made, a):
         b = await made.open("b")
         await trio.sleep(2)
-        assert b.steps[WAITING, "b"].startswith(
+        assert b.steps[Kind.RAFT_WAITING, "b"].startswith(
             "run on a current member: dnslbctl raft add-voter b b:1 0"
         )
         await made.shut(a)
         c = await made.open("c")
         await trio.sleep(2)
-        assert 'instance-identifier = "a"' in c.steps[WAITING, "c"]
-        assert "add-voter c c:1" in c.steps[WAITING, "c"]
-        assert c.severities[WAITING, "c"] == "info"
+        assert 'instance-identifier = "a"' in c.steps[Kind.RAFT_WAITING, "c"]
+        assert "add-voter c c:1" in c.steps[Kind.RAFT_WAITING, "c"]
+        assert c.severities[Kind.RAFT_WAITING, "c"] == "info"

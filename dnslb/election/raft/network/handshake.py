@@ -30,10 +30,10 @@ from msgspec import Meta, Struct
 
 from dnslb.api import legacy_text
 from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER, RefusalKind
+from dnslb.api.text import join_words
 from dnslb.election.raft.alert_text import (
     OTHER_CLUSTER,
     add_voter_command,
-    join_names,
     replace_member_commands,
 )
 from dnslb.election.raft.consensus.log import RaftConfiguration, decode
@@ -243,10 +243,10 @@ def summarize_failures(
         if not failure.reason:
             clauses.append(failure.sentence.removesuffix("."))
         elif not failure.spoken:
-            where = join_names([f"{peer} at {addresses[peer]}" for peer in peers])
+            where = join_words([f"{peer} at {addresses[peer]}" for peer in peers])
             clauses.append(f"{where} cannot be reached ({failure.reason})")
         elif failure.kind == "tls":
-            clauses.append(f"TLS to {join_names(peers)} failed ({failure.reason})")
+            clauses.append(f"TLS to {join_words(peers)} failed ({failure.reason})")
         else:
             clauses.append(failure.reason)
     return clauses

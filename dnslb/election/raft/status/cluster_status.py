@@ -1,0 +1,141 @@
+"""Connects the parts of the cluster status, and runs their periodic work."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import trio
+
+from dnslb.api.alert_kinds import Kind, PeerKind
+from dnslb.election.interfaces import EventRecorder
+from dnslb.election.raft.alert_text import AlertsByKey
+from dnslb.election.raft.membership.admin import MembershipChanges
+from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
+from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peers.forwarding import LeaderForwarding
+from dnslb.election.raft.peers.peer_clocks import PeerClocks
+from dnslb.election.raft.peers.peer_queries import ASK_EVERY_S, PeerPoller
+from dnslb.election.raft.status.connectivity import (
+    REPORT_AGE_S_MAX,
+    ConnectionFailures,
+    PeerLiveness,
+)
+from dnslb.election.raft.status.leader_changes import LeaderChanges
+from dnslb.election.raft.status.local_alerts import UPDATE_INTERVAL_S, LocalAlerts, StoppedSibling
+from dnslb.election.raft.status.members import MemberInfo, MemberList
+from dnslb.election.raft.status.peer_alerts import PeerAlerts
+from dnslb.election.raft.status.shared_alerts import SharedAlerts
+from dnslb.ports import Alerts
+
+SETTLE_UPDATES = 3
+"""How many alert updates are skipped after this process has stalled.
+
+Until the peers have been heard again, they all seem to have been silent during the stall.
+"""
+
+
+class ClusterStatus:
+    """This member's view of the cluster, and the alerts that follow from it.
+
+    The caller passes events and the messages of other members to the public parts.
+    """
+
+    def __init__(
+        self,
+        me: MemberInfo,
+        node: RaftNode,
+        membership: MembershipChanges,
+        note: EventRecorder,
+        forwarding: LeaderForwarding,
+        removals: RemovalNotices,
+        bootstrap: ClusterBootstrap,
+        *,
+        sibling: StoppedSibling | None,
+        dry_run: bool,
+        is_lease_unstable: Callable[[], bool],
+    ) -> None:
+        self._node = node
+        self.liveness = liveness = PeerLiveness(node, forwarding.send)
+        self.failures = failures = ConnectionFailures(node.clock)
+        self.poller = PeerPoller(me.id, forwarding.query_member)
+        self.clocks = PeerClocks(me.id, node.clock, forwarding.query_member)
+        self.members = MemberList(me, node, liveness, membership, removals, dry_run)
+        self.shared_alerts = SharedAlerts(node, self.poller, forwarding.send)
+        self.leader_changes = changes = LeaderChanges(node, note, self.shared_alerts.on_new_leader)
+        self._local_alerts = LocalAlerts(
+            me, node, liveness, failures, changes, removals, bootstrap, sibling, is_lease_unstable
+        )
+        self._peer_alerts = PeerAlerts(
+            node, self.members, liveness, failures, changes, self.poller, self.clocks
+        )
+        self._firing_subjects: dict[Kind | PeerKind, set[str]] = {}
+
+    def connected(self, peer: str) -> None:
+        """Discard what was learned about the peer before this connection."""
+        self.failures.forget(peer)
+        self.members.software.pop(peer, None)
+
+    async def run(self, alerts: Alerts) -> None:
+        """Send status messages to the peers and update ``alerts``, until cancelled."""
+        skips = 0
+        while True:
+            begun = self._node.clock.now().mono
+            self.shared_alerts.send_changes()
+            self.liveness.send_progress()
+            if not skips:
+                self._update_alerts(alerts)
+            await trio.sleep(UPDATE_INTERVAL_S)
+            # Stalls do not add up, so that an overloaded member still updates its alerts.
+            if skips:
+                skips -= 1
+            elif self._node.clock.now().mono - begun > REPORT_AGE_S_MAX:
+                skips = SETTLE_UPDATES
+
+    async def poll_peers(self) -> None:
+        """Poll the peers for their alerts, configurations and clocks, until cancelled."""
+        while True:
+            await trio.sleep(ASK_EVERY_S)
+            digests = self.members.peer_digests()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.clocks.poll, digests)
+                await self.poller.poll(digests, self.members.digest)
+
+    def _evaluate_alerts(self) -> AlertsByKey:
+        """Return the alerts that apply now. Later steps depend on what earlier ones have added."""
+        node, now, rows = self._node, self._node.clock.now().mono, AlertsByKey()
+        local, peers = self._local_alerts, self._peer_alerts
+        removed, is_clone = (
+            (Kind.RAFT_REMOVED, node.member.id),
+            node.transport.runs.objection is not None,
+        )
+        local.add_membership_alert(rows, now)
+        if removed not in rows and not is_clone:
+            peers.add_member_alerts(rows, now, self._firing_subjects.get(Kind.CONFIG_DIFFERS, ()))
+        peers.add_failure_tolerance_alert(rows, now)
+        local.add_instability_alert(rows)
+        self.shared_alerts.add_leader_alerts(rows, now, self.leader_changes.elected_at)
+        if removed not in rows:
+            peers.keep_unresolved_member_alerts(rows, now)
+        if not is_clone:
+            local.add_address_alert(rows)
+        return rows
+
+    def _update_alerts(self, alerts: Alerts) -> None:
+        rows = self._evaluate_alerts()
+        for kind in {*self._firing_subjects, *(kind for kind, _ in rows)}:
+            current = {subject for row, subject in rows if row == kind}
+            for subject in self._firing_subjects.get(kind, set()) - current:
+                alerts.clear(kind, subject)
+            self._firing_subjects[kind] = current
+        for (kind, subject), (severity, sentence, step, facts) in rows.items():
+            alerts.put(severity, kind, subject, sentence, step, facts)
+
+    def why_alert_is_unchecked(self, kind: str, subject: str) -> str:
+        """Return why the cluster cannot evaluate an alert that has just ended, or "" if it can."""
+        if self._peer_alerts.needs_connection(kind, subject):
+            return f"cannot be checked while {subject} is disconnected"
+        if self.shared_alerts.ended_with_leader(kind, subject):
+            leader = "new" if self._node.member.leader else "next"
+            return f"the {leader} leader raises it again if it still applies"
+        return ""

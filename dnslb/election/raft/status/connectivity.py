@@ -1,0 +1,265 @@
+"""Tracks which members reach each other, how far they lag, and why connections fail."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from itertools import combinations
+
+from dnslb.election.raft.consensus.log import majority
+from dnslb.election.raft.network.handshake import ConnectionFailure
+from dnslb.election.raft.network.peer_messages import (
+    REACHABLE_PEERS_SINCE,
+    ClusterProgressMessage,
+    MemberProgress,
+    PeerMessage,
+    ReachablePeersMessage,
+)
+from dnslb.election.raft.node import RaftNode
+from dnslb.net.clock import Clock
+
+LOST_AFTER_ELECTIONS = 2
+"""A member counts as unreachable after this many maximum election timeouts without contact.
+
+By then, a follower would have started an election.
+"""
+REPORT_AGE_S_MAX = 3.0
+"""How long a peer's status message stays valid; peers send one every second."""
+REFUSED_S = 15.0
+"""How long a connection failure is remembered."""
+REFUSALS_MAX = 64
+
+
+def disconnected_pairs(
+    voters: Collection[str], reaches: Mapping[str, Collection[str]]
+) -> frozenset[frozenset[str]]:
+    """Return the pairs of voters that are not connected to each other.
+
+    ``reaches`` maps each voter that has reported to the voters that it reaches. If neither voter of
+    a pair has reported, they count as connected: unknown is not down.
+    """
+    pairs = set()
+    for one, other in combinations(sorted(voters), 2):
+        reports = [b in reaches[a] for a, b in ((one, other), (other, one)) if a in reaches]
+        if reports and not all(reports):
+            pairs.add(frozenset((one, other)))
+    return frozenset(pairs)
+
+
+def irreplaceable_voters(
+    voters: Collection[str], unreached: Collection[frozenset[str]]
+) -> tuple[str, ...]:
+    """Return the voters without which no other voter could become the leader, sorted by id.
+
+    A leader needs its own connections to a quorum. It is therefore not enough that all voters reach
+    the current leader.
+    """
+
+    def could_lead(one: str, lost: str) -> bool:
+        reached = [
+            a for a in voters if a not in (one, lost) and frozenset((a, one)) not in unreached
+        ]
+        return len(reached) + 1 >= majority(len(voters))
+
+    return tuple(
+        lost
+        for lost in sorted(voters)
+        if not any(could_lead(one, lost) for one in voters if one != lost)
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class PeerContact:
+    """One member's reachability and replication progress.
+
+    None means unknown.
+    """
+
+    heard_s: float | None = None
+    """Seconds since the leader last heard from the member, or since we last heard from the leader.
+    """
+    match: int | None = None
+    """The highest log index known to be replicated on the member."""
+    lag: int | None = None
+    """How many entries the member is behind the leader."""
+    reached: bool | None = None
+
+
+class PeerLiveness:
+    """Tracks which members are reachable, and how far their logs lag.
+
+    Followers use the leader's periodic reports. Without a leader, a member reports only its own
+    contacts. An open connection proves nothing, because a suspended process keeps its connections
+    open. ``send`` sends a message to a peer, without guaranteed delivery.
+    """
+
+    def __init__(self, node: RaftNode, send: Callable[[str, PeerMessage], None]) -> None:
+        self._node = node
+        self._send = send
+        self._progress: dict[str, MemberProgress] = {}
+        self._progress_from, self._progress_at, self._progress_last = "", 0.0, 0
+        self._reachable_by_peer: dict[str, ReachablePeersMessage] = {}
+
+    @property
+    def lost_after_s(self) -> float:
+        """The seconds without contact after which a member counts as unreachable."""
+        return LOST_AFTER_ELECTIONS * self._node.member.settings.timings.election_s_max
+
+    def send_progress(self) -> None:
+        """Send each peer the list of members that this member can reach.
+
+        The leader also sends each member's replication progress.
+        """
+        member = self._node.member
+        members = {one.id for one in member.configuration.members}
+        reachable = ReachablePeersMessage(tuple(sorted(self.responsive_peers() & members)))
+        for peer in self._node.transport.peers:
+            if self._node.peer_command_version(peer) >= REACHABLE_PEERS_SINCE:
+                self._send(peer, reachable)
+        if member.role != "leader":
+            return
+        contacts = {one.id: self.contact_of(one.id) for one in member.configuration.members}
+        rows = tuple(
+            MemberProgress(name, known.heard_s, known.match or 0, known.reached)
+            for name, known in contacts.items()
+            if name != member.id
+        )
+        for peer in self._node.transport.peers:
+            self._send(peer, ClusterProgressMessage(member.journal.last, rows))
+
+    def receive(self, peer: str, progress: ClusterProgressMessage) -> None:
+        self._progress = {row.id: row for row in progress.rows}
+        self._progress_from, self._progress_last = peer, progress.last
+        self._progress_at = self._node.clock.now().mono
+
+    def receive_reachable(self, peer: str, reached: ReachablePeersMessage) -> None:
+        self._reachable_by_peer[peer] = reached
+
+    def disconnected(self, peer: str) -> None:
+        self._reachable_by_peer.pop(peer, None)
+
+    def peers_reaching(self, name: str) -> tuple[str, ...]:
+        """Return the other members that report being in contact with the member ``name``."""
+        heard = self.responsive_peers()
+        return tuple(
+            peer
+            for peer, one in self._reachable_by_peer.items()
+            if peer in heard and name in one.ids
+        )
+
+    def responsive_peers(self) -> set[str]:
+        """Return the connected peers that have sent a message recently.
+
+        Peers on older releases always count, because they may be idle for long periods.
+        """
+        now, node = self._node.clock.now().mono, self._node
+        return {
+            peer
+            for peer in node.transport.peers
+            if node.peer_command_version(peer) < REACHABLE_PEERS_SINCE
+            or (heard_at := node.heard_at(peer)) is None
+            or now - heard_at <= REPORT_AGE_S_MAX
+        }
+
+    def connected_voters(self) -> frozenset[str]:
+        """Return the voters with an open connection to this member, which itself counts as one."""
+        member = self._node.member
+        return (self._node.transport.peers | {member.id}) & member.configuration.voters
+
+    def unconnected_voter_pairs(self) -> frozenset[frozenset[str]]:
+        """Return the pairs of voters that are known not to reach each other."""
+        member, heard = self._node.member, self.responsive_peers()
+        reaches: dict[str, Collection[str]] = {
+            peer: reached.ids for peer, reached in self._reachable_by_peer.items() if peer in heard
+        }
+        reaches[member.id] = heard
+        return disconnected_pairs(member.configuration.voters, reaches)
+
+    def contact_of(self, name: str) -> PeerContact:
+        """Return the reachability and replication progress of the member ``name``."""
+        member, now = self._node.member, self._node.clock.now().mono
+        ours = member.journal.last
+        if member.role == "leader":
+            if name == member.id:
+                return PeerContact(None, ours, 0, True)
+            match, heard_at = member.match_of(name), member.replication.heard_at(name)
+            heard_s, reached = self._contact(heard_at, name)
+            # Until a member responds, a new leader knows nothing about its log.
+            lag = None if heard_at is None else max(0, ours - match)
+            return PeerContact(heard_s, match, lag, reached)
+        row = self._progress.get(name) if self._has_progress(now) else None
+        last = self._progress_last
+        if name == member.id:
+            return PeerContact(None, ours, max(0, last - row.match) if row else None, True)
+        if name == member.leader:
+            heard_s, reached = self._contact(member.elections.last_contact_at, name)
+            return PeerContact(heard_s, reached=reached)
+        if row is None:
+            return PeerContact(reached=self._is_heard(name, now))
+        if row.age_s is None:
+            return PeerContact(match=row.match, reached=row.reached)
+        heard_s = row.age_s + now - self._progress_at
+        return PeerContact(heard_s, row.match, max(0, last - row.match), row.reached)
+
+    def _contact(self, heard_at: float | None, name: str) -> tuple[float | None, bool | None]:
+        """Return the age of the last contact, and whether the member is reachable.
+
+        Reachability is unknown (None) for a connected member that has not responded yet.
+        """
+        if heard_at is None:
+            return None, None if name in self._node.transport.peers else False
+        heard_s = max(0.0, self._node.clock.now().mono - heard_at)
+        return heard_s, heard_s <= self.lost_after_s
+
+    def _is_heard(self, name: str, now: float) -> bool | None:
+        """Return whether the member is reachable, judging by its messages to this member.
+
+        Returns None if it is connected but quiet: it may be suspended, or just idle.
+        """
+        if name not in self._node.transport.peers:
+            return False
+        heard_at = self._node.heard_at(name)
+        return True if heard_at is not None and now - heard_at <= self.lost_after_s else None
+
+    def _has_progress(self, now: float) -> bool:
+        fresh = now - self._progress_at <= REPORT_AGE_S_MAX
+        return fresh and self._progress_from == self._node.member.leader
+
+
+class ConnectionFailures:
+    """Remembers why recent connections to or from each peer failed."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        # By peer, when a connection last failed, and why.
+        self.refusals: dict[str, tuple[float, ConnectionFailure]] = {}
+        # The same for the connections that were rejected because the peer is a clone.
+        self.clones: dict[str, tuple[float, ConnectionFailure]] = {}
+
+    def record(self, peer: str, failure: ConnectionFailure) -> None:
+        """Record why a connection failed.
+
+        A recent error response is more informative than a later timeout, so it is not overwritten.
+        """
+        now = self._clock.now().mono
+        if failure.copy:
+            self.clones[peer] = (now, failure)
+            return
+        at, before = self.refusals.get(peer, (-math.inf, failure))
+        if before.spoken and not failure.spoken and now - at <= REFUSED_S:
+            return
+        if len(self.refusals) < REFUSALS_MAX or peer in self.refusals:
+            self.refusals[peer] = (now, failure)
+
+    def latest(self, peer: str) -> ConnectionFailure | None:
+        return self.refusals[peer][1] if peer in self.refusals else None
+
+    def forget(self, peer: str) -> None:
+        self.refusals.pop(peer, None)
+
+    def expire(self, now: float) -> None:
+        """Forget the failures that are older than `REFUSED_S`."""
+        for failures in (self.refusals, self.clones):
+            for peer in [peer for peer, (at, _) in failures.items() if now - at > REFUSED_S]:
+                del failures[peer]

@@ -1,0 +1,51 @@
+"""Logs changes of the leader, and remembers when they happened."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from dnslb.election.interfaces import EventRecorder
+from dnslb.election.raft.node import RaftNode
+from dnslb.model.election.cluster import Role
+
+
+class LeaderChanges:
+    """Follows this member's role, term and leader from one Raft event to the next.
+
+    ``on_new_leader`` is called with the id of the previous leader, or "" if there was none.
+    """
+
+    def __init__(
+        self, node: RaftNode, note: EventRecorder, on_new_leader: Callable[[str], None]
+    ) -> None:
+        self._node = node
+        self._note = note
+        self._on_new_leader = on_new_leader
+        self._last_seen: tuple[Role, int, str | None] | None = None
+        # The most recent leader, or "" if there has been none, and its term.
+        self.last_leader, self._last_leader_term = "", 0
+        # When the most recent leader became known, and when a leader was last lost.
+        self.elected_at = self.lost_at = node.clock.now().mono
+
+    def after_event(self) -> None:
+        """Log changes of leader and membership. Call this after every event of the node."""
+        member = self._node.member
+        role, term, leader = known = (member.role, member.term, member.leader)
+        if known == self._last_seen:
+            return
+        old_role, _, old_leader = self._last_seen or known
+        self._last_seen = known
+        if old_leader is not None and leader is None:
+            self.lost_at = self._node.clock.now().mono
+        if old_role == "leader" and role != "leader":
+            self._note("election", f"{member.id} (this member) is no longer the leader", term=term)
+        if old_role == "waiting" and role != "waiting":
+            cluster = member.configuration.cluster_id
+            self._note("membership", f"{member.id} (this member) joined the cluster {cluster}")
+        if leader is not None and (leader, term) != (self.last_leader, self._last_leader_term):
+            self._on_new_leader(self.last_leader)
+            self.last_leader, self._last_leader_term = leader, term
+            self.elected_at = self._node.clock.now().mono
+            us = " (this member)" if role == "leader" else ""
+            text = f"{leader}{us} is now the leader (term {term})"
+            self._note("election", text, term=term, leader=leader)

@@ -1,0 +1,218 @@
+"""Raises the alerts about this member's own place in the cluster: its membership, its address,
+and whether it has a stable leader.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.election.raft import alert_text
+from dnslb.election.raft.alert_text import AlertsByKey, AlertText
+from dnslb.election.raft.consensus.lease import WAN
+from dnslb.election.raft.consensus.log import majority
+from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
+from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.network.handshake import ConnectionFailure, summarize_failures
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.status.connectivity import ConnectionFailures, PeerLiveness
+from dnslb.election.raft.status.leader_changes import LeaderChanges
+from dnslb.election.raft.status.members import MemberInfo
+from dnslb.election.raft.storage.sibling_directories import SiblingMember
+from dnslb.model.views.status import NO_FACTS, AlertFacts
+
+UPDATE_INTERVAL_S = 1.0
+"""The interval between evaluations of the cluster alerts."""
+LEADERLESS_S = 5.0
+"""How long the cluster may have no leader before an alert fires."""
+QUORUMLESS_S = 1.0
+"""The delay before the no-leader alert if the leader was lost and no quorum is connected.
+
+It is shorter than `LEADERLESS_S` because no election can succeed in that situation.
+"""
+TERMS_S = 30.0
+_TERM_SAMPLES = int(TERMS_S / UPDATE_INTERVAL_S)
+TERMS_MAX = 5
+"""An alert fires if there are more unplanned elections than this within `TERMS_S`, which happens
+when the members respond to each other too slowly. Leadership transfers do not count.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class StoppedSibling:
+    """A stopped member in a sibling directory, which may be this member under an earlier name."""
+
+    left: SiblingMember
+    """The stopped member."""
+    was_asked_to_bootstrap: bool
+    """Whether this member was asked to bootstrap a cluster."""
+
+    def why_not_bootstrapped(self, member_id: str) -> str:
+        left = self.left
+        return (
+            f"{member_id} will not bootstrap a cluster or update DNS, because it may be an "
+            f"existing member that was renamed: {left.directory} contains the state of the "
+            f"stopped cluster member {left.id}"
+        )
+
+
+@dataclass(eq=False)
+class LocalAlerts:
+    """Evaluates the alerts whose subject is this member."""
+
+    me: MemberInfo
+    node: RaftNode
+    liveness: PeerLiveness
+    failures: ConnectionFailures
+    leader_changes: LeaderChanges
+    removals: RemovalNotices
+    bootstrap: ClusterBootstrap
+    sibling: StoppedSibling | None
+    is_lease_unstable: Callable[[], bool]
+    _terms: deque[int] = field(default_factory=lambda: deque(maxlen=_TERM_SAMPLES), init=False)
+    """The term of the latest unplanned election, as of each recent evaluation."""
+
+    def add_membership_alert(self, rows: AlertsByKey, now: float) -> None:
+        """Add the first reason why this member does not take part in a working cluster, if any."""
+        member, me = self.node.member, self.me
+        if (objection := self.node.transport.runs.objection) is not None:
+            sentence = (
+                "this process is running on an outdated copy of the state directory of "
+                f"{me.id}, and is excluded from the cluster: {objection}"
+            )
+            step = (
+                f"stop this process, and start {me.id} on its original state directory; do not "
+                "use remove-server, which would remove the real member"
+            )
+            rows[Kind.RAFT_COPY, me.id] = AlertText("critical", sentence, step)
+        elif member.role == "waiting":
+            if (waiting := self._waiting_alert()) is not None:
+                rows[Kind.RAFT_WAITING, me.id] = waiting
+        elif (removal := self.removals.own_removal_message) is not None:
+            step = (
+                "to retire this member, stop it and move its state directory away. To add it "
+                f"again, run on a current member: {self._command_to_add}"
+            )
+            rows[Kind.RAFT_REMOVED, me.id] = AlertText("warning", removal, step, self._facts_to_add)
+        elif member.leader is None and now - self.leader_changes.lost_at > self._leaderless_s():
+            rows[Kind.RAFT_NO_LEADER, me.id] = self._no_leader_alert()
+        elif (first := self.bootstrap.waiting_alert()) is not None:
+            rows[Kind.RAFT_WAITING, me.id] = first
+
+    def add_instability_alert(self, rows: AlertsByKey) -> None:
+        """Add an alert if this leader keeps losing its lease, or elections keep recurring."""
+        member, key = self.node.member, (Kind.RAFT_SLOW, self.me.id)
+        if self.is_lease_unstable():
+            lease_s = member.settings.timings.lease_s
+            rows[key] = alert_text.unstable_lease_alert(self.me.id, lease_s, is_wan=self._is_wan)
+        self._terms.append(member.elections.unplanned_term)
+        if (terms := len({*self._terms})) > TERMS_MAX:
+            rows[key] = alert_text.frequent_elections_alert(terms, TERMS_S, is_wan=self._is_wan)
+
+    def add_address_alert(self, rows: AlertsByKey) -> None:
+        """Add an alert if the cluster expects this member at another address."""
+        me = self.me
+        if (old := self._outdated_address()) is not None:
+            rows[Kind.RAFT_ADDRESS, me.id] = AlertText(
+                "warning",
+                f"--raft-address is {me.address}, but the other members expect {me.id} at {old}",
+                self._step_to_new_address(old),
+                NO_FACTS if self.node.member.leader is None else self._facts_to_add,
+            )
+
+    def _outdated_address(self) -> str | None:
+        """Return this member's address in the cluster configuration, if it has moved since."""
+        ours = self.node.member.configuration.find(self.me.id)
+        return None if ours is None or ours.address == self.me.address else ours.address
+
+    @property
+    def _command_to_add(self) -> str:
+        """The command that adds this member to the cluster, or updates its address."""
+        # The dnslbctl of 0.1.0 requires the last argument, the previous index.
+        return f"{alert_text.add_voter_command(self.me.id, self.me.address)} 0"
+
+    @property
+    def _facts_to_add(self) -> AlertFacts:
+        """Return the structured data of an alert that advises adding this member."""
+        return AlertFacts(command=self._command_to_add)
+
+    def _waiting_alert(self) -> AlertText | None:
+        me, sibling = self.me, self.sibling
+        if sibling is None and self.bootstrap.is_planned:
+            return self.bootstrap.waiting_alert()
+        sentence = f"{me.id} is waiting to be added to a cluster; it does not vote until then"
+        step = f"run on a current member: {self._command_to_add}"
+        if sibling is None:
+            return AlertText("info", sentence, step, self._facts_to_add)
+        left = sibling.left
+        keep = f'if this is {left.id}, start it with instance-identifier = "{left.id}"'
+        if not sibling.was_asked_to_bootstrap:
+            sentence = (
+                f"{sentence}. {left.directory} contains the state of the stopped member {left.id}"
+            )
+            return AlertText("info", sentence, f"{keep}; otherwise {step}", self._facts_to_add)
+        step = f"{keep}; if it is a different member, give {me.id} its own --raft-dir"
+        return AlertText("critical", sibling.why_not_bootstrapped(me.id), step)
+
+    def _step_to_new_address(self, old: str) -> str:
+        me, member = self.me, self.node.member
+        if member.leader is None:
+            return (
+                "the new address cannot be recorded while there is no leader. If several "
+                "members have moved, list every address change in raft-moved = "
+                f'["{old}={me.address}", ...] on each of them, and restart them'
+            )
+        # The leader cannot change its own address while there are other voters.
+        is_alone = member.configuration.voters == {me.id}
+        hands_over = member.role == "leader" and not is_alone
+        before = f"{alert_text.RAFT} leadership-transfer; then " if hands_over else ""
+        return f"run {before}{self._command_to_add}"
+
+    def _leaderless_s(self) -> float:
+        """Return how long the cluster may be without a leader before an alert fires."""
+        needed = majority(len(self.node.member.configuration.voters))
+        lacks_quorum = len(self.liveness.connected_voters()) < needed
+        return QUORUMLESS_S if self.leader_changes.last_leader and lacks_quorum else LEADERLESS_S
+
+    @property
+    def _is_wan(self) -> bool:
+        return self.node.member.settings.timings == WAN
+
+    def _no_leader_alert(self) -> AlertText:
+        configuration, peers = self.node.member.configuration, self.node.transport.peers
+        voters = configuration.voters
+        reached = voters & {self.me.id, *self.liveness.responsive_peers()}
+        missing: dict[str, ConnectionFailure] = {}
+        for one in sorted(voters - reached):
+            how = "connected but not responding" if one in peers else "not connected"
+            missing[one] = self.failures.latest(one) or ConnectionFailure(f"{one} is {how}")
+
+        def failing(kind: str) -> list[str]:
+            return [one for one, failure in missing.items() if failure.kind == kind]
+
+        needed = majority(len(voters))
+        addresses = {one.id: one.address for one in configuration.members}
+        row = alert_text.no_leader_alert(
+            self.me.id,
+            len(reached),
+            len(voters),
+            needed,
+            missing,
+            causes=summarize_failures(missing, addresses),
+            replaced=failing("replaced"),
+            is_wan=self._is_wan,
+        )
+        if elsewhere := failing("other-cluster"):
+            # The other members may have formed a new cluster, so do not advise reviving the old
+            # one.
+            return row._replace(step=alert_text.left_behind_step(self.me.id, elsewhere[0]))
+        if (untrusted := failing("tls")) and len(reached) + len(untrusted) >= needed:
+            step = alert_text.check_certificates_step(*untrusted)
+            # A connection that is closed without a response may only have reached a proxy.
+            is_certain = all(missing[one].spoken for one in untrusted)
+            return row._replace(step=step if is_certain else f"{step}; otherwise {row.step}")
+        if (old := self._outdated_address()) is None:
+            return row
+        return row._replace(step=f"{self._step_to_new_address(old)}; otherwise {row.step}")

@@ -1,0 +1,113 @@
+"""Builds the member list, with each member's dnslb version and configuration digest."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from dnslb.election.raft.consensus.log import RaftServer
+from dnslb.election.raft.membership.admin import MembershipChanges
+from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.network.peer_messages import (
+    SoftwareInfoMessage,
+)
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.status.connectivity import PeerLiveness
+from dnslb.model.election.cluster import ClusterView, MemberView, Role, Suffrage
+
+
+@dataclass(frozen=True, slots=True)
+class MemberInfo:
+    """This member's id, configured address and dnslb version."""
+
+    id: str
+    address: str
+    version: str
+
+
+@dataclass(eq=False)
+class MemberList:
+    """Collects what the members announce about their software, and describes each of them.
+
+    With ``dry_run``, this member does not participate, so it knows only who the members are.
+    """
+
+    me: MemberInfo
+    node: RaftNode
+    liveness: PeerLiveness
+    membership: MembershipChanges
+    removals: RemovalNotices
+    dry_run: bool
+    digest: str = field(default="", init=False)
+    """The digest of this member's dnslb configuration; a reload may change it."""
+    software: dict[str, SoftwareInfoMessage] = field(default_factory=dict, init=False)
+    """What each peer announced on its latest connection."""
+
+    @property
+    def own_software(self) -> SoftwareInfoMessage:
+        return SoftwareInfoMessage(self.me.version, self.digest)
+
+    def peer_digests(self) -> dict[str, str]:
+        """Return the configuration digest of each connected peer that has announced one."""
+        peers = self.node.transport.peers
+        return {peer: known.digest for peer, known in self.software.items() if peer in peers}
+
+    def agreed_digest(self, voters: Collection[str]) -> str:
+        """Return our configuration digest if all voters are connected and share it, or else ""."""
+        digests = {**self.peer_digests(), self.me.id: self.digest}
+        is_agreed = self.me.id in voters and all(digests.get(one) == self.digest for one in voters)
+        return self.digest if is_agreed else ""
+
+    def voters_with_other_config(self) -> list[str]:
+        """Return the connected voters whose configuration differs from this member's."""
+        digests, voters = self.peer_digests(), self.node.member.configuration.voters
+        return sorted(one for one in voters if digests.get(one, "") not in ("", self.digest))
+
+    def view(self) -> ClusterView:
+        member = self.node.member
+        configuration = member.configuration
+        is_removed = self.removals.own_removal_message is not None
+        known = None if is_removed else member.leader
+        leader = configuration.find(known) if known is not None else None
+        role: Role = "removed" if is_removed else member.role
+        if self.dry_run:
+            role = "dry-run"
+        views = [self._member_view(one, role) for one in configuration.members]
+        if configuration.find(member.id) is None:
+            us = self.me
+            views.append(
+                MemberView(us.id, us.address, "nonvoter", role, True, us.version, self.digest)
+            )
+        return ClusterView(
+            role=role,
+            term=member.term,
+            leader=None if leader is None else (leader.id, leader.address),
+            members=tuple(views),
+            cluster_id=configuration.cluster_id or None,
+        )
+
+    def _member_view(self, one: RaftServer, ours: Role) -> MemberView:
+        """Return the status of one member; ``ours`` is this member's own role."""
+        member = self.node.member
+        is_self = one.id == member.id
+        software = self.software.get(one.id, SoftwareInfoMessage("", ""))
+        if is_self:
+            software = self.own_software
+        suffrage: Suffrage = one.suffrage
+        if suffrage == "nonvoter" and one.id in self.membership.staged:
+            suffrage = "staging"
+        contact = self.liveness.contact_of(one.id)
+        role: Role = "leader" if one.id == member.leader else "follower"
+        return MemberView(
+            id=one.id,
+            address=one.address,
+            suffrage=suffrage,
+            role=ours if is_self else role,
+            is_self=is_self,
+            version=software.version,
+            config_digest=software.digest,
+            last_contact_s=contact.heard_s,
+            match_index=contact.match,
+            lag=contact.lag,
+            reached=None if self.dry_run and not is_self else contact.reached,
+        )

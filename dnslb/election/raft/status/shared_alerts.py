@@ -1,0 +1,158 @@
+"""Sends the leader's alerts to the other members, which show them too."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+
+from dnslb.advice.long_ttl import LONG_TTL
+from dnslb.api.alert_kinds import Kind, PeerKind
+from dnslb.election.raft.alert_text import AlertsByKey, AlertText
+from dnslb.election.raft.network.peer_messages import (
+    ALERT_FACTS,
+    ALERTS_MAX,
+    Alert,
+    LeaderAlerts,
+    LeaderAlertsWithFacts,
+    PeerMessage,
+    SharedFacts,
+)
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peers.peer_queries import PeerPoller
+from dnslb.model.views.status import DRIFT_RESTORED, AlertFacts, StatusAlert
+
+_LEADER_CHANGE_S = 2.0
+"""A leader's alert that ends this soon after the leader changed did not really resolve."""
+_NEW_LEADER_SETTLE_S = 5.0
+"""How long a new leader's alerts are hidden if they are about agents, whose first reports are still
+on their way to it, or if they date from an earlier term.
+"""
+_AGENT_KINDS = (Kind.NO_QUORUM_OF_AGENTS, Kind.AGENT_SILENT)
+
+
+class SharedAlerts:
+    """The alerts that this member sends as the leader, and those that it shows as a follower.
+
+    ``send`` sends a message to a peer, without guaranteed delivery.
+    """
+
+    def __init__(
+        self, node: RaftNode, poller: PeerPoller, send: Callable[[str, PeerMessage], None]
+    ) -> None:
+        self._node = node
+        self._poller = poller
+        self._send = send
+        # This member's own alerts. While it is the leader, the other members show them too.
+        self.own: Sequence[StatusAlert] = ()
+        # For each peer, the alerts last sent to it, and whether their `AlertFacts` were sent too.
+        self._sent: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
+        # The member that last sent its alerts, and those alerts.
+        self._received: tuple[str, AlertsByKey] = ("", {})
+        self._received_predate_term = False
+        # The leader whose alerts are shown, and the keys of those alerts.
+        self._shown_for_leader: tuple[str | None, set[tuple[str, str]]] = (None, set())
+        # When the leader last changed while its alerts were shown, and the keys of those alerts.
+        self._left_by_leader: tuple[float, set[tuple[str, str]]] = (-math.inf, set())
+
+    def send_changes(self) -> None:
+        """Send our root-cause alerts to the other members if they have changed and we lead."""
+        if self._node.member.role != "leader":
+            self._sent = {}
+            return
+        wall, peers = self._node.clock.now().wall, self._node.transport.peers
+        rows = tuple(
+            row
+            for row in self.own
+            if row.part_of is None
+            and (row.severity != "info" or row.kind in (DRIFT_RESTORED, LONG_TTL))
+        )[:ALERTS_MAX]
+        self._sent = {peer: sent for peer, sent in self._sent.items() if peer in peers}
+        for peer in peers:
+            with_facts = self._poller.has_feature(peer, ALERT_FACTS)
+            if self._sent.get(peer) != (rows, with_facts):
+                self._sent[peer] = rows, with_facts
+                self._send(peer, _to_message(rows, wall, with_facts=with_facts))
+
+    def receive(self, peer: str, alerts: LeaderAlerts | LeaderAlertsWithFacts) -> None:
+        """Store the alerts of ``peer``, to be shown while it is the leader."""
+        self._received = (peer, _from_message(alerts))
+        self._received_predate_term = False
+
+    def on_new_leader(self, previous: str) -> None:
+        # Do not discard the old alerts: up to 0.3.0, a leader that is quickly elected again sends
+        # its alerts only if they have changed.
+        if self._received[0] == previous:
+            self._received_predate_term = True
+        self._sent = {}
+
+    def add_leader_alerts(self, rows: AlertsByKey, now: float, elected_at: float) -> None:
+        """Add the current leader's alerts, and remember those that a former leader left behind."""
+        member, (sender, theirs) = self._node.member, self._received
+        leader, shown = self._shown_for_leader
+        if shown and leader != member.leader:
+            self._left_by_leader = (now, shown)
+        is_current = member.role != "leader" and sender == member.leader
+        added = {key: row for key, row in theirs.items() if is_current and key not in rows}
+        if now - elected_at < _NEW_LEADER_SETTLE_S:
+            recent = {} if self._received_predate_term else added
+            added = {key: row for key, row in recent.items() if key[0] not in _AGENT_KINDS}
+        self._shown_for_leader = (member.leader, set(added))
+        rows.update(added)
+
+    def ended_with_leader(self, kind: str, subject: str) -> bool:
+        """Return whether the alert came from a leader that has only just been replaced or lost."""
+        at, keys = self._left_by_leader
+        return (kind, subject) in keys and self._node.clock.now().mono - at < _LEADER_CHANGE_S
+
+
+def _to_message(
+    alerts: Sequence[StatusAlert], wall: float, *, with_facts: bool
+) -> LeaderAlerts | LeaderAlertsWithFacts:
+    """Return the message that sends the leader's alerts to a peer.
+
+    Set ``with_facts``, which includes each alert's `AlertFacts`, only if the peer has announced the
+    feature `ALERT_FACTS`.
+    """
+    if not with_facts:
+        return LeaderAlerts(tuple(_to_alert(one, wall) for one in alerts))
+    return LeaderAlertsWithFacts(
+        tuple((_to_alert(one, wall), _to_shared(one.facts)) for one in alerts)
+    )
+
+
+def _from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> AlertsByKey:
+    """Return the alerts in a leader's message, keyed by kind and subject."""
+    rows: Sequence[tuple[Alert, SharedFacts | None]] = (
+        [(alert, None) for alert in message.rows]
+        if isinstance(message, LeaderAlerts)
+        else message.rows
+    )
+    found: AlertsByKey = {}
+    for alert, facts in rows:
+        advice = AlertText(alert.severity, alert.sentence, alert.next, _from_shared(facts))
+        found.setdefault((PeerKind(alert.kind), alert.subject), advice)
+    return found
+
+
+def _to_alert(row: StatusAlert, wall: float) -> Alert:
+    """Convert an alert to its wire form, truncating its fields to the size limits."""
+    return Alert(
+        row.severity,
+        row.kind[:300],
+        row.subject[:300],
+        max(0.0, wall - row.since_wall),
+        row.sentence[:4000],
+        row.next[:4000],
+    )
+
+
+def _to_shared(facts: AlertFacts | None) -> SharedFacts | None:
+    if facts is None:
+        return None
+    return SharedFacts(facts.held, facts.name, facts.names, facts.server, facts.command)
+
+
+def _from_shared(facts: SharedFacts | None) -> AlertFacts | None:
+    if facts is None:
+        return None
+    return AlertFacts(facts.held, facts.name, facts.names, facts.server, facts.command)
