@@ -95,26 +95,26 @@ class AlertList:
         ``problems`` are those of the zone's current plan.
         """
         provider = settings.provider_of(name)
-        trouble = None if zone is None else zone.current_failure
+        failure = None if zone is None else zone.current_failure
         for known, failing in self._failing_zones.items():
-            if trouble is None or known != provider.name:
+            if failure is None or known != provider.name:
                 failing.pop(name, None)
-        if trouble is not None:
-            self._failing_zones.setdefault(provider.name, {})[name] = trouble
-        is_unwritable = zone is not None and trouble is not None and not zone.refused_names
+        if failure is not None:
+            self._failing_zones.setdefault(provider.name, {})[name] = failure
+        is_unwritable = zone is not None and failure is not None and not zone.refused_names
         if is_unwritable != (name in self._unwritable_zones):
             self._unwritable_zones ^= {name}
             self._outages_basis = None
-        rows: list[StatusAlert] = []
+        alerts: list[StatusAlert] = []
         if zone is not None:
-            rows += zone_failure_alerts(zone, provider.name, now)
-            if rows and (left_s := escalates_in_s(zone, now)) > 0:
+            alerts += zone_failure_alerts(zone, provider.name, now)
+            if alerts and (left_s := escalates_in_s(zone, now)) > 0:
                 self.zones_due.put(name, now.mono + left_s)
             if provider.unverified is None:
-                rows += propagation_alerts(zone, provider.kind)
-            rows += map(problem_alert, problems)
-        rows += self._readiness_alerts.alerts(name, zone, settings)
-        self._zones.put(name, rows)
+                alerts += propagation_alerts(zone, provider.kind)
+            alerts += map(problem_alert, problems)
+        alerts += self._readiness_alerts.alerts(name, zone, settings)
+        self._zones.put(name, alerts)
         self._outage_grouper.put_served(name, () if zone is None else zone.answered)
         self._outage_grouper.put_unconfirmed(name, zone.unconfirmed_addresses() if zone else {})
 
@@ -135,12 +135,12 @@ class AlertList:
         ``waits_for_agents`` is true, agents may just be starting, so unknown health is only
         informational. While ``is_starting`` is true it is normal, and raises no alert.
         """
-        visitors = self._auto_check_alerts.listed()
-        noted = {row.subject for row in visitors}
+        auto_checks = self._auto_check_alerts.listed()
+        undetected = {alert.subject for alert in auto_checks}
         names = [
             r
             for r in self._balancer_alerts.listed()
-            if r.kind != Kind.UNKNOWN or not (is_starting or r.subject in noted)
+            if r.kind != Kind.UNKNOWN or not (is_starting or r.subject in undetected)
         ]
         if waits_for_agents:
             names = [r._replace(severity="info") if r.kind == Kind.UNKNOWN else r for r in names]
@@ -149,19 +149,19 @@ class AlertList:
             others.append(disagreements_alert(disputed))
         if settings.providers:
             others += self._held_change_alerts(history, settings)
-        rows = [
+        alerts = [
             *names,
-            *visitors,
+            *auto_checks,
             *self._zones.listed(),
             *_limit_per_kind(others, self._firing_since_wall),
         ]
         # Regroup the alerts by outage only if an input has changed. Grouping is expensive, and
         # thousands of DNS changes may await approval for hours.
-        basis = (self._outage_grouper.revision, history.revision, settings.guard, pauses, rows)
+        basis = (self._outage_grouper.revision, history.revision, settings.guard, pauses, alerts)
         if basis != self._outages_basis:
             self._outages_basis = basis
             self._with_outages = self._outage_grouper.add_outage_alerts(
-                rows, history.held, settings, partial(self._why_not_updated, pauses, settings)
+                alerts, history.held, settings, partial(self._why_not_updated, pauses, settings)
             )
         return self._with_start_times(self._with_outages, now)
 
@@ -183,17 +183,17 @@ class AlertList:
             self._held_alerts = held_change_alerts(history.held.values(), settings)
         return self._held_alerts
 
-    def _with_start_times(self, rows: list[StatusAlert], now: Now) -> tuple[StatusAlert, ...]:
+    def _with_start_times(self, alerts: list[StatusAlert], now: Now) -> tuple[StatusAlert, ...]:
         """Return the alerts in order, each dated by when its kind and subject first appeared."""
-        if rows == self._undated_alerts:
+        if alerts == self._undated_alerts:
             return self._listed
-        self._undated_alerts = rows
+        self._undated_alerts = alerts
         before, self._firing_since_wall = self._firing_since_wall, {}
         listed = []
-        for row in rows:
-            key = (row.kind, row.subject)
+        for alert in alerts:
+            key = (alert.kind, alert.subject)
             since_wall = self._firing_since_wall.setdefault(key, before.get(key, now.wall))
-            listed.append(row._replace(since_wall=since_wall))
+            listed.append(alert._replace(since_wall=since_wall))
         self._listed = tuple(sorted(listed, key=alert_sort_key))
         return self._listed
 
@@ -207,24 +207,24 @@ class _AlertIndex:
 
     def __init__(self) -> None:
         self._kinds_by_owner: dict[str, tuple[str, ...]] = {}
-        self._rows: dict[str, dict[str, list[StatusAlert]]] = {}
+        self._by_kind: dict[str, dict[str, list[StatusAlert]]] = {}
 
-    def put(self, owner: str, rows: Iterable[StatusAlert]) -> None:
+    def put(self, owner: str, alerts: Iterable[StatusAlert]) -> None:
         """Replace all alerts of the load balancer or zone ``owner``."""
         found: dict[str, list[StatusAlert]] = {}
-        for row in rows:
-            found.setdefault(row.kind, []).append(row)
+        for alert in alerts:
+            found.setdefault(alert.kind, []).append(alert)
         for kind in self._kinds_by_owner.pop(owner, ()):
             if kind not in found:
-                del self._rows[kind][owner]
+                del self._by_kind[kind][owner]
         if found:
             self._kinds_by_owner[owner] = tuple(found)
         for kind, alike in found.items():
-            self._rows.setdefault(kind, {})[owner] = alike
+            self._by_kind.setdefault(kind, {})[owner] = alike
 
     def count(self, kind: str) -> int:
         """Return how many load balancers or zones have an alert of this kind."""
-        return len(self._rows.get(kind, ()))
+        return len(self._by_kind.get(kind, ()))
 
     def listed(self) -> list[StatusAlert]:
         """Return the alerts to show, limited to `_ALERTS_PER_KIND_MAX` load balancers or zones per
@@ -233,16 +233,16 @@ class _AlertIndex:
         If a kind has more, one extra alert gives the number that were left out.
         """
         listed: list[StatusAlert] = []
-        for rows in self._rows.values():
-            listed += chain.from_iterable(islice(rows.values(), _ALERTS_PER_KIND_MAX))
-            if len(rows) > _ALERTS_PER_KIND_MAX:
-                last = next(reversed(rows.values()))[-1]
-                listed.append(_overflow_alert(last, len(rows) - _ALERTS_PER_KIND_MAX))
+        for alerts in self._by_kind.values():
+            listed += chain.from_iterable(islice(alerts.values(), _ALERTS_PER_KIND_MAX))
+            if len(alerts) > _ALERTS_PER_KIND_MAX:
+                last = next(reversed(alerts.values()))[-1]
+                listed.append(_overflow_alert(last, len(alerts) - _ALERTS_PER_KIND_MAX))
         return listed
 
 
 def _limit_per_kind(
-    rows: Iterable[StatusAlert], shown: Container[tuple[str, str]]
+    alerts: Iterable[StatusAlert], shown: Container[tuple[str, str]]
 ) -> list[StatusAlert]:
     """Return at most `_ALERTS_PER_KIND_MAX` alerts of each kind, plus one alert that counts the
     rest.
@@ -251,15 +251,14 @@ def _limit_per_kind(
     because an alert that leaves the list is logged as resolved.
     """
     kinds: dict[str, list[StatusAlert]] = {}
-    for row in rows:
-        kinds.setdefault(row.kind, []).append(row)
+    for alert in alerts:
+        kinds.setdefault(alert.kind, []).append(alert)
     listed: list[StatusAlert] = []
     for alike in kinds.values():
-        if len(alike) > _ALERTS_PER_KIND_MAX:
-            alike.sort(key=lambda row: (row.kind, row.subject) not in shown)
-        listed += alike[:_ALERTS_PER_KIND_MAX]
-        if len(alike) > _ALERTS_PER_KIND_MAX:
-            listed.append(_overflow_alert(alike[-1], len(alike) - _ALERTS_PER_KIND_MAX))
+        if (more := len(alike) - _ALERTS_PER_KIND_MAX) > 0:
+            alike.sort(key=lambda alert: (alert.kind, alert.subject) not in shown)
+            alike[_ALERTS_PER_KIND_MAX:] = [_overflow_alert(alike[-1], more)]
+        listed += alike
     return listed
 
 

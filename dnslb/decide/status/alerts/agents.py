@@ -21,67 +21,66 @@ def agent_alerts(
     ``started`` is true once the agents have had time for their first report. ``restarting`` names
     the agents that stopped reporting so recently that they may be restarting.
     """
-    rows, quorum = [], settings.quorum
-    fresh = sum(agent.fresh for agent in agents)
-    blind = sum(agent.is_disregarded and not _is_skewed(agent) for agent in agents)
-    ping_advice = "; for ping:// anchors, also check net.ipv4.ping_group_range" * any(
-        anchor.protocol == "ping" for anchor in settings.anchors
-    )
-    if started and agents and fresh < quorum:
-        severity: Severity = "critical" if fresh + len(restarting) < quorum else "info"
-        is_anchor_missing = not settings.unlisted and fresh + blind >= quorum
-        text = (
-            f"{fresh} of {len(agents)} agents "
-            f"{'reach an anchor' if is_anchor_missing else 'reporting'} (quorum {quorum}), so "
-            "health is unknown and failover is not possible"
+    alerts, fresh = [], sum(agent.fresh for agent in agents)
+    if started and agents and fresh < settings.quorum:
+        severity: Severity = "critical" if fresh + len(restarting) < settings.quorum else "info"
+        problem, step = _describe_no_quorum(agents, fresh, settings)
+        text = f"{problem} health is unknown and failover is not possible"
+        alerts.append(StatusAlert.new(severity, Kind.NO_QUORUM_OF_AGENTS, "agents", text, step))
+    for agent in agents:
+        severity, kind, text = "warning", Kind.AGENT_SUSPECT, agent.sentence
+        step = _agent_next_step(agent, is_anchor_seen=fresh > 0)
+        step += _ping_advice(settings) if _reaches_no_anchor(agent) else ""
+        if started and not agent.fresh:
+            severity = "info" if agent.name in restarting else "warning"
+            kind, text = Kind.AGENT_SILENT, f"agent {agent.sentence}"
+        elif not agent.suspect:
+            if not (started and _has_no_vote(agent, settings)):
+                continue
+            text, step = _describe_no_vote(agent)
+        alerts.append(StatusAlert.new(severity, kind, agent.name, text, step))
+    return alerts
+
+
+def _describe_no_quorum(
+    agents: Sequence[AgentView], fresh: int, settings: Settings
+) -> tuple[str, str]:
+    """Return why too few agents can vote, as the start of a sentence, and the next step."""
+    if name := settings.unlisted:
+        problem = (
+            f"no agent can vote: the `agents` setting does not list this instance ({name}), and no "
+            "other agent can report to it. As a result,"
         )
+        return problem, (
+            "remove `agents` from the configuration so that this instance votes alone, or set "
+            "healthd-listen to accept reports from other agents"
+        )
+    if fresh + sum(map(_reaches_no_anchor, agents)) >= settings.quorum:
+        state, problem = "reach an anchor", "cannot reach any anchor"
+        step = "check that the anchors are up, and check the agents' network"
+        step += _ping_advice(settings)
+    else:
+        state, problem = "reporting", "is not reporting"
         missing = join_limited([one.name for one in agents if not one.fresh], 3)
         step = (
             f"start the missing agents ({missing}); if they are running, check their logs and "
             "network"
         )
         if len(agents) == 1:
-            problem = "cannot reach any anchor" if is_anchor_missing else "is not reporting"
-            problem = "has a skewed clock" if _is_skewed(agents[0]) else problem
-            text = (
-                f"the only agent, {agents[0].name}, {problem}, so health is unknown and failover "
-                "is not possible"
-            )
             step = _agent_next_step(agents[0], is_anchor_seen=False)
-        if name := settings.unlisted:
-            text = (
-                "no agent can vote: the `agents` setting does not list this instance "
-                f"({name}), and no other agent can report to it. As a result, health is "
-                "unknown and failover is not possible"
-            )
-            step = (
-                "remove `agents` from the configuration so that this instance votes alone, or "
-                "set healthd-listen to accept reports from other agents"
-            )
-        elif is_anchor_missing:
-            step = f"check that the anchors are up, and check the agents' network{ping_advice}"
-        rows.append(StatusAlert.new(severity, Kind.NO_QUORUM_OF_AGENTS, "agents", text, step))
-    for agent in agents:
-        next_step = _agent_next_step(agent, is_anchor_seen=fresh > 0)
-        next_step += ping_advice * (agent.is_disregarded and not _is_skewed(agent))
-        if not agent.fresh and started:
-            text = f"agent {agent.sentence}"
-            severity = "info" if agent.name in restarting else "warning"
-            rows.append(StatusAlert.new(severity, Kind.AGENT_SILENT, agent.name, text, next_step))
-        elif agent.suspect:
-            rows.append(
-                StatusAlert.new(
-                    "warning", Kind.AGENT_SUSPECT, agent.name, agent.sentence, next_step
-                )
-            )
-        elif started and _has_no_vote(agent, settings):
-            text = f"all health checks of agent {agent.name} are inconclusive"
-            next_step = f"check the network on the host of agent {agent.name}"
-            if reason := _unknown_vote_reason(agent):
-                text += f": {reason}"
-                next_step = f"fix the reported problem on the host of agent {agent.name}"
-            rows.append(StatusAlert.new("warning", Kind.AGENT_SUSPECT, agent.name, text, next_step))
-    return rows
+    if len(agents) > 1:
+        return f"{fresh} of {len(agents)} agents {state} (quorum {settings.quorum}), so", step
+    problem = "has a skewed clock" if _is_skewed(agents[0]) else problem
+    return f"the only agent, {agents[0].name}, {problem}, so", step
+
+
+def _reaches_no_anchor(agent: AgentView) -> bool:
+    return agent.is_disregarded and not _is_skewed(agent)
+
+
+def _ping_advice(settings: Settings) -> str:
+    has_ping = any(anchor.protocol == "ping" for anchor in settings.anchors)
+    return "; for ping:// anchors, also check net.ipv4.ping_group_range" if has_ping else ""
 
 
 def startup_gate_alerts(
@@ -148,11 +147,13 @@ def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
     return next(votes, UP) == UNKNOWN and not any(votes)
 
 
-def _unknown_vote_reason(agent: AgentView) -> str:
-    """Return the reason that an agent gives most often for its unknown votes, or ""."""
-    report = agent.report
-    said = report.reasons.items() if report is not None else ()
-    reasons = Counter(one for i, one in said if report and report.votes[i] == UNKNOWN)
-    return "".join(
-        one.detail if one.kind == "not-checked" else str(one) for one, _ in reasons.most_common(1)
-    )
+def _describe_no_vote(agent: AgentView) -> tuple[str, str]:
+    """Describe an agent without votes, with its most frequent reason; add the next step."""
+    text, report = f"all health checks of agent {agent.name} are inconclusive", agent.report
+    given = report.reasons.items() if report is not None else ()
+    reasons = Counter(one for i, one in given if report and report.votes[i] == UNKNOWN)
+    for one, _ in reasons.most_common(1):
+        if reason := one.detail if one.kind == "not-checked" else str(one):
+            step = f"fix the reported problem on the host of agent {agent.name}"
+            return f"{text}: {reason}", step
+    return text, f"check the network on the host of agent {agent.name}"

@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from dnslb.advice.config_warnings import find_config_warnings
 from dnslb.advice.long_ttl import long_ttl
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited, plural
 from dnslb.decide.status import explanations
-from dnslb.model.balancers.loadbalancer import share_of
+from dnslb.model.balancers.loadbalancer import LoadBalancer, share_of
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import LoadBalancerView, Severity, SiteView, StatusAlert
 
 
 def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[StatusAlert]:
     """Return the alerts about the health and configuration of one load balancer."""
-    next_step = f"dnslbctl why {view.name}"
     lb = settings.by_name.get(view.name)
     if view.frozen is not None:
         step = "run dnslbctl reload to retry, and report this as a bug in dnslb"
@@ -24,58 +23,62 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
             step = "fix the configuration, then run dnslbctl reload"
         text = f"{view.name} cannot fail over, because dnslb has stopped updating it: {view.frozen}"
         return [StatusAlert.new("critical", Kind.FROZEN, view.name, text, step)]
-    rows = []
-    if lb is not None and settings.providers:
-        found = find_config_warnings(lb, view.desired, settings.by_name)
-        rows += [
-            StatusAlert.new("warning", one.kind, view.name, one.sentence, one.mend) for one in found
-        ]
-        ttl_min = settings.provider_of(view.name).capabilities.ttl_min
-        ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
-        # An external edit that dnslb is about to revert neither raises nor resolves this alert.
-        is_reverted = lb.policy.keeps_ttl and settings.drift == "restore"
-        ttl = (view.owned_ttl if is_reverted else None) or view.ttl
-        if view.published and (slow := long_ttl(view.name, lb.policy, ttl, ttl_min)):
-            rows.append(StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend))
+    advice = _configuration_alerts(lb, view, settings) if lb and settings.providers else ()
+    return [*advice, *_health_alerts(view, settings)]
+
+
+def _configuration_alerts(
+    lb: LoadBalancer, view: LoadBalancerView, settings: Settings
+) -> Iterator[StatusAlert]:
+    """Yield the alerts about settings that weaken failover, including a long TTL."""
+    for one in find_config_warnings(lb, view.desired, settings.by_name):
+        yield StatusAlert.new("warning", one.kind, view.name, one.sentence, one.mend)
+    ttl_min = settings.provider_of(view.name).capabilities.ttl_min
+    ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
+    # An external edit that dnslb is about to revert neither raises nor resolves this alert.
+    is_reverted = lb.policy.keeps_ttl and settings.drift == "restore"
+    ttl = (view.owned_ttl if is_reverted else None) or view.ttl
+    if view.published and (slow := long_ttl(view.name, lb.policy, ttl, ttl_min)):
+        yield StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend)
+
+
+def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:
+    """Yield the alert for the load balancer's overall state, then those for parts of it."""
+    name, why = view.name, f"dnslbctl why {view.name}"
     if view.state == "down":
-        text = f"{view.name} is down: {_describe_all_down(view)}"
-        rows.append(StatusAlert.new("critical", Kind.ALL_DOWN, view.name, text, next_step))
+        text = f"{name} is down: {_describe_all_down(view)}"
+        yield StatusAlert.new("critical", Kind.ALL_DOWN, name, text, why)
     elif view.unserved:
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
     elif view.state == "unknown":
-        text = f"{view.name}: {view.sentence}"
         severity: Severity = "info" if view.is_new else "warning"
-        rows.append(StatusAlert.new(severity, Kind.UNKNOWN, view.name, text, next_step))
+        yield StatusAlert.new(severity, Kind.UNKNOWN, name, f"{name}: {view.sentence}", why)
     elif view.state == "degraded":
-        text = f"{view.name} is degraded: {view.living} of {view.total} endpoints healthy"
+        text = f"{name} is degraded: {view.living} of {view.total} endpoints healthy"
         if isinstance(least := settings.warn_below, float):
             least = share_of(least, view.total)
         severity = "warning" if 0 < view.dead > view.total - least else "info"
-        rows.append(StatusAlert.new(severity, Kind.DEGRADED, view.name, text, next_step))
-    if view.families_lost:
-        family = " and ".join(view.families_lost)
-        text = f"{view.name}: all {family} addresses are down, so it has no {family} record in DNS"
-        rows.append(StatusAlert.new("warning", Kind.FAMILY_DOWN, view.name, text, next_step))
+        yield StatusAlert.new(severity, Kind.DEGRADED, name, text, why)
+    if family := " and ".join(view.families_lost):
+        text = f"{name}: all {family} addresses are down, so it has no {family} record in DNS"
+        yield StatusAlert.new("warning", Kind.FAMILY_DOWN, name, text, why)
     if view.ignored_cordons:
         step = "before you evict pods or shut down the node, uncordon or add another node"
-        text = f"{view.name}: {view.ignored_cordons}"
-        rows.append(StatusAlert.new("warning", Kind.CORDON_IGNORED, view.name, text, step))
+        text = f"{name}: {view.ignored_cordons}"
+        yield StatusAlert.new("warning", Kind.CORDON_IGNORED, name, text, step)
     if view.awaited:
-        shown = join_limited(view.awaited, 3)
         text = (
-            f"{view.name}: waiting for health check results for {shown}; until then, the old "
-            "addresses that were removed from the configuration stay in DNS"
+            f"{name}: waiting for health check results for {join_limited(view.awaited, 3)}; until "
+            "then, the old addresses that were removed from the configuration stay in DNS"
         )
         step = "check that the agents have the same configuration and can reach the new address"
-        rows.append(StatusAlert.new("warning", Kind.AWAITED, view.name, text, step))
+        yield StatusAlert.new("warning", Kind.AWAITED, name, text, step)
     if view.disputed and view.state != "unknown":
-        names = join_limited(view.disputed, 3)
         text = (
-            f"{view.name}: the agents disagree on the health of {names} (no majority), so DNS is "
-            "unchanged"
+            f"{name}: the agents disagree on the health of {join_limited(view.disputed, 3)} (no "
+            "majority), so DNS is unchanged"
         )
-        rows.append(StatusAlert.new("info", Kind.DISAGREEMENT, view.name, text, next_step))
-    return rows
+        yield StatusAlert.new("info", Kind.DISAGREEMENT, name, text, why)
 
 
 def _describe_all_down(view: LoadBalancerView) -> str:
@@ -122,19 +125,19 @@ def disagreements_alert(names: int) -> StatusAlert:
 
 def site_alerts(sites: Iterable[SiteView]) -> list[StatusAlert]:
     """Return an alert for each site that is down, degraded or overridden."""
-    rows = []
+    alerts = []
     for name, names, counts, override in sites:
         where = plural(names, "name")
         if counts.dead == counts.total:
             text = f"site {name} is down: none of its addresses is healthy, which affects {where}"
             step = "check the site, and the network path from the agents to it"
-            rows.append(StatusAlert.new("warning", Kind.SITE_DOWN, name, text, step))
+            alerts.append(StatusAlert.new("warning", Kind.SITE_DOWN, name, text, step))
         elif override is not None:
             text = f"site {name} is {explanations.describe_override(override)}"
             step = f"dnslbctl clear {override.endpoint}"
-            rows.append(StatusAlert.new("info", Kind.SITE_OVERRIDDEN, name, text, step))
+            alerts.append(StatusAlert.new("info", Kind.SITE_OVERRIDDEN, name, text, step))
         elif counts.dead:
             text = f"site {name} is degraded: {counts.dead} of {counts.total} addresses down"
             step = f"dnslbctl endpoints --site {name} --state down"
-            rows.append(StatusAlert.new("info", Kind.SITE_DEGRADED, name, text, step))
-    return rows
+            alerts.append(StatusAlert.new("info", Kind.SITE_DEGRADED, name, text, step))
+    return alerts

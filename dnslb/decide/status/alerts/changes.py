@@ -51,52 +51,49 @@ _TYPE_CONFLICTS = {
 """The description and the next step for each kind of `TypeConflict` that raises an alert."""
 
 
-def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> list[StatusAlert]:
+def held_change_alerts(held: Iterable[HeldChange], settings: Settings) -> list[StatusAlert]:
     """Return one alert for each held change.
 
     Addresses that await manual failback share one alert per site or, without a site, per name.
     """
-    rows = []
-    returning: dict[str, set[str]] = {}
-    for question in questions:
-        id_, change = question.id, question.change
-        facts = AlertFacts(held=(id_,), shown_subject=question.lb)
-        if question.dropped_by is not None:
+    alerts = []
+    failbacks: dict[str, set[str]] = {}
+    for one in held:
+        id_, change = one.id, one.change
+        facts = AlertFacts(held=(id_,), shown_subject=one.lb)
+        if one.dropped_by is not None:
             text = (
-                f"{question.dropped_by} rejected change {id_} to {change.key}, which would have "
+                f"{one.dropped_by} rejected change {id_} to {change.key}, which would have "
                 f"{_describe_effect(change)}"
             )
             step = f"to apply it after all, run {legacy_text.approve_step([id_])}"
-            rows.append(StatusAlert.new("info", Kind.DROPPED, id_, text, step, facts))
+            alerts.append(StatusAlert.new("info", Kind.DROPPED, id_, text, step, facts))
             continue
-        if question.kind == "return":
-            for address in question.addresses:
-                site = settings.site_of((question.lb, address))
-                subject = to_subject(site) if site else question.lb
-                returning.setdefault(subject, set()).add(address)
+        if one.kind == "return":
+            for address in one.addresses:
+                site = settings.site_of((one.lb, address))
+                subject = to_subject(site) if site else one.lb
+                failbacks.setdefault(subject, set()).add(address)
             continue
-        severity: Severity = "critical" if question.kind == "withdrawal" else "warning"
+        severity: Severity = "critical" if one.kind == "withdrawal" else "warning"
         step = legacy_text.approve_step([id_], f"or dnslbctl drop {id_} to reject it")
-        if question.kind == "configuration":
+        if one.kind == "configuration":
             step = (
                 "give all Raft voters the same configuration and reload them; to apply this "
                 f"change anyway, run {step}"
             )
-        elif question.kind == "wildcard":
+        elif one.kind == "wildcard":
             step = (
                 f"add explicit records for anything that still needs the wildcard, then run {step}"
             )
-        rows.append(
-            StatusAlert.new(
-                severity, Kind(f"held-{question.kind}"), id_, change.reason, step, facts
-            )
-        )
-    for subject, addresses in returning.items():
+        kind = Kind(f"held-{one.kind}")
+        alerts.append(StatusAlert.new(severity, kind, id_, change.reason, step, facts))
+    for subject, addresses in failbacks.items():
         text = f"{subject}: {describe_pending_failback(sorted(addresses))}"
         step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to reject it")
         facts = AlertFacts(held=(subject,))
-        rows.append(StatusAlert.new("warning", Kind.HELD_RETURN, subject, text, step, facts))
-    return rows
+        alerts.append(StatusAlert.new("warning", Kind.HELD_RETURN, subject, text, step, facts))
+    return alerts
 
 
 def _describe_effect(change: ChangeView) -> str:
@@ -114,7 +111,7 @@ def released_name_alerts(
     names: Iterable[str], operator: OperatorState, zones: ZoneRegistry
 ) -> list[StatusAlert]:
     """Return an alert for each name that has records of ours but is no longer configured."""
-    rows = []
+    alerts = []
     for name in names:
         # Another instance with the same owner id may manage this name, because the ownership marker
         # lists its names too. The advice therefore warns against deleting records that are still in
@@ -134,17 +131,17 @@ def released_name_alerts(
                 "addresses in DNS"
             )
             step = f"to give up ownership and clear this alert, run dnslbctl release {name}"
-        if (order := operator.deletions.get(name)) is not None:
+        if (request := operator.deletions.get(name)) is not None:
             text = (
-                f"{order.by} requested deletion of the records of {name}, but they have not "
+                f"{request.by} requested deletion of the records of {name}, but they have not "
                 "been deleted yet"
             )
             step = (
                 "to cancel the deletion (for example, if the zone no longer exists), run dnslbctl "
                 f"release {name}"
             )
-        rows.append(StatusAlert.new("warning", Kind.RELEASED, name, text, step))
-    return rows
+        alerts.append(StatusAlert.new("warning", Kind.RELEASED, name, text, step))
+    return alerts
 
 
 def reverted_drift_alerts(
@@ -155,12 +152,12 @@ def reverted_drift_alerts(
     The alert stays for `_REVERT_ALERT_S`, so that operators who were not watching still see it.
     ``held`` has the held changes by id.
     """
-    rows: dict[str, StatusAlert] = {}
+    alerts: dict[str, StatusAlert] = {}
     for change in restored:
         assert change.applied_wall is not None
         if (
             now.wall - change.applied_wall < _REVERT_ALERT_S
-            and (key := str(change.key)) not in rows
+            and (key := str(change.key)) not in alerts
         ):
             edit = describe_external_edit(change.before, change.after, is_past=True)
             at = format_time(change.applied_wall)
@@ -171,8 +168,8 @@ def reverted_drift_alerts(
                     f"does not remove {join_limited(left)} without approval"
                 )
             step = "find out what changed it; make permanent changes in dnslb's configuration"
-            rows[key] = StatusAlert.new("info", DRIFT_RESTORED, key, text, step)
-    return list(rows.values())
+            alerts[key] = StatusAlert.new("info", DRIFT_RESTORED, key, text, step)
+    return list(alerts.values())
 
 
 def _foreign_addresses_left(

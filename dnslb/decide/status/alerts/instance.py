@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.decide.status import explanations
+from dnslb.decide.status.explanations import STORE_NEXT_STEP
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NO_PROVIDER, StatusAlert
 
@@ -22,22 +22,15 @@ def read_only_alerts(settings: Settings) -> list[StatusAlert]:
 
 def fenced_out_alert(why: str) -> StatusAlert:
     """Return the alert for an instance that stopped writing because it was fenced out."""
-    return StatusAlert.new(
-        "critical",
-        Kind.RESIGNED,
-        "dnslb",
-        f"this instance was fenced out and has stopped writing to DNS: {why}",
+    text = f"this instance was fenced out and has stopped writing to DNS: {why}"
+    step = (
         "stop either this instance or the other writer. If the other writer is permanently "
-        "gone, run dnslb fence reset ZONE --config FILE, then restart this instance",
+        "gone, run dnslb fence reset ZONE --config FILE, then restart this instance"
     )
+    return StatusAlert.new("critical", Kind.RESIGNED, "dnslb", text, step)
 
 
 def state_store_alert(sentence: str) -> StatusAlert:
     """Return the alert for a state store that cannot be written."""
-    return StatusAlert.new(
-        "critical",
-        Kind.STATE_STORE,
-        "state",
-        f"cannot save state, so DNS updates are blocked: {sentence}",
-        explanations.STORE_NEXT_STEP,
-    )
+    text = f"cannot save state, so DNS updates are blocked: {sentence}"
+    return StatusAlert.new("critical", Kind.STATE_STORE, "state", text, STORE_NEXT_STEP)

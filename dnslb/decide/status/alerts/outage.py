@@ -27,7 +27,7 @@ provider no longer has the address, but a name server is known to return it.
 class AddressStatus(NamedTuple):
     """A failed address with its DNS status, its site and its number of endpoints."""
 
-    fate: DnsStatus
+    status: DnsStatus
     site: str
     address: str
     endpoints: int
@@ -44,7 +44,7 @@ class Outage:
     """The time of the latest failure."""
     names: dict[str, list[AddressStatus]] = field(default_factory=dict)
     """The failed addresses of each load balancer."""
-    fates: dict[str, int] = field(default_factory=dict)
+    statuses: dict[str, int] = field(default_factory=dict)
     """The number of failed endpoints by DNS status."""
     sites: dict[str, int] = field(default_factory=dict)
     """The number of failed endpoints by site."""
@@ -64,14 +64,14 @@ class Outage:
                 self.down[name] = None
 
     def _count(self, losses: Iterable[AddressStatus], sign: int) -> None:
-        for fate, site, address, endpoints in losses:
-            _add_count(self.fates, fate, sign * endpoints)
+        for status, site, address, endpoints in losses:
+            _add_count(self.statuses, status, sign * endpoints)
             _add_count(self.sites, site, sign * endpoints)
             _add_count(self.addresses, address, sign * endpoints)
 
     @property
     def endpoints(self) -> int:
-        return sum(self.fates.values())
+        return sum(self.statuses.values())
 
     def restricted_to(self, names: Iterable[str]) -> Outage:
         """Return a copy that has only the failed addresses of the load balancers ``names``."""

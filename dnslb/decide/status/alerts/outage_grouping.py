@@ -114,25 +114,26 @@ class OutageGrouper:
     def _regroup(self, name: str, view: LoadBalancerView | None) -> None:
         """Assign a load balancer's failed addresses to outages, each with its DNS status."""
         self.revision += 1
-        deaths = () if view is None else view.deaths
+        down = () if view is None else view.deaths
         zone = "" if view is None else view.zone or ""
         served = self._served.get(zone, {}).get(name, ())
         unconfirmed = self._unconfirmed.get(zone, {}).get(name, ())
         known = self._failed_addresses.pop(name, {})
-        dead: dict[str, _FailedAddress] = {}
+        failed: dict[str, _FailedAddress] = {}
         losses: dict[Outage, list[AddressStatus]] = {}
-        for death in deaths:
-            one = known.get(death.address)
-            if one is not None and one.outage.covers_time(death.at_mono):
+        for failure in down:
+            one = known.get(failure.address)
+            if one is not None and one.outage.covers_time(failure.at_mono):
                 outage, was_published = one.outage, one.was_published
             else:
-                outage, was_published = self._find_or_create_outage(name, death), death.published
-            dead[death.address] = _FailedAddress(outage, was_published, death.endpoints)
-            fate = _dns_status(death, view, served, unconfirmed, was_published=was_published)
-            loss = AddressStatus(fate, death.site, death.address, death.endpoints)
+                outage = self._find_or_create_outage(name, failure)
+                was_published = failure.published
+            failed[failure.address] = _FailedAddress(outage, was_published, failure.endpoints)
+            status = _dns_status(failure, view, served, unconfirmed, was_published=was_published)
+            loss = AddressStatus(status, failure.site, failure.address, failure.endpoints)
             losses.setdefault(outage, []).append(loss)
-        if dead:
-            self._failed_addresses[name] = dead
+        if failed:
+            self._failed_addresses[name] = failed
         is_down = view is not None and view.state == "down"
         for outage in dict.fromkeys([*(one.outage for one in known.values()), *losses]):
             outage.put(name, losses.get(outage, []), down=is_down)
@@ -140,16 +141,16 @@ class OutageGrouper:
                 self._outages.remove(outage)
                 self._subjects.remove(outage.subject)
 
-    def _find_or_create_outage(self, name: str, death: DownAddress) -> Outage:
+    def _find_or_create_outage(self, name: str, failure: DownAddress) -> Outage:
         """Return the outage that a failed address belongs to, creating one if necessary."""
-        mono = death.at_mono
+        mono = failure.at_mono
         if place := bisect(self._outages, mono + OUTAGE_GAP_S, key=_first):
             outage = self._outages[place - 1]
             if outage.covers_time(mono):
                 outage.newest_mono = max(outage.newest_mono, mono)
                 return outage
         subject = next(
-            s for s in _subject_candidates(name, death.address) if s not in self._subjects
+            s for s in _subject_candidates(name, failure.address) if s not in self._subjects
         )
         outage = Outage(subject, mono, mono)
         self._subjects.add(subject)
@@ -160,12 +161,12 @@ class OutageGrouper:
 
     def add_outage_alerts(
         self,
-        rows: Iterable[StatusAlert],
+        alerts: Iterable[StatusAlert],
         held: Mapping[str, HeldChange],
         settings: Settings,
         blocker: Blocker,
     ) -> list[StatusAlert]:
-        """Return the alerts in ``rows``, preceded by one alert for each of the newest outages.
+        """Return the alerts in ``alerts``, preceded by one alert for each of the newest outages.
 
         Alerts that are effects of an outage are marked as part of it, and the outage gets the
         highest of their severities. So is an outage that a later outage's alert fully describes.
@@ -189,17 +190,17 @@ class OutageGrouper:
         severities: dict[str, Severity] = {one.subject: "info" for one in outages}
         parts: dict[str, set[str | None]] = {}
         listed = []
-        for row in rows:
-            subject = self._causing_outage(row, held)
-            of_kind = parts.setdefault(row.kind, set())
-            if row.subject == MORE and len(of_kind) == 1:
+        for alert in alerts:
+            subject = self._causing_outage(alert, held)
+            of_kind = parts.setdefault(alert.kind, set())
+            if alert.subject == MORE and len(of_kind) == 1:
                 (subject,) = of_kind
             subject = subject if subject in severities else None
             of_kind.add(subject)
             if subject is not None:
-                row = row._replace(part_of=covered_by.get(subject) or subject)  # noqa: PLW2901
-                severities[subject] = worst_severity((severities[subject], row.severity))
-            listed.append(row)
+                alert = alert._replace(part_of=covered_by.get(subject) or subject)  # noqa: PLW2901
+                severities[subject] = worst_severity((severities[subject], alert.severity))
+            listed.append(alert)
         outages = [
             one._replace(severity=severities[one.subject], part_of=covered_by.get(one.subject))
             for one in outages
@@ -235,20 +236,20 @@ class OutageGrouper:
             reported.newest_mono = reported.first_mono  # Its duration omits the earlier failures.
         return reported
 
-    def _causing_outage(self, row: StatusAlert, held: Mapping[str, HeldChange]) -> str | None:
+    def _causing_outage(self, alert: StatusAlert, held: Mapping[str, HeldChange]) -> str | None:
         """Return the subject of the outage that caused this alert, or None."""
-        match row.kind:
+        match alert.kind:
             case Kind.ALL_DOWN | Kind.DEGRADED | Kind.FAMILY_DOWN:
-                return self._newest_outage(row.subject)
+                return self._newest_outage(alert.subject)
             case Kind.SITE_DOWN | Kind.SITE_DEGRADED:
                 return next(
-                    (o.subject for o in reversed(self._outages) if row.subject in o.sites), None
+                    (o.subject for o in reversed(self._outages) if alert.subject in o.sites), None
                 )
             case Kind.HELD_WITHDRAWAL:
-                question = held.get(row.subject)
-                return question and self._newest_outage(question.lb, question.addresses)
-            case Kind.FAILOVER_BLOCKED if row.facts and row.facts.held:
-                change = held.get(row.facts.held[0])
+                change = held.get(alert.subject)
+                return change and self._newest_outage(change.lb, change.addresses)
+            case Kind.FAILOVER_BLOCKED if alert.facts and alert.facts.held:
+                change = held.get(alert.facts.held[0])
                 if change is not None and change.kind == "withdrawal":
                     return self._newest_outage(change.lb, change.addresses)
         return None
@@ -258,26 +259,26 @@ class OutageGrouper:
 
         If ``addresses`` is not empty, only outages of those addresses count.
         """
-        dead = self._failed_addresses.get(name, {})
-        found = [one.outage for a, one in dead.items() if not addresses or a in addresses]
+        failed = self._failed_addresses.get(name, {})
+        found = [one.outage for a, one in failed.items() if not addresses or a in addresses]
         return max(found, key=_first).subject if found else None
 
     def _held_by_outage(self, held: Iterable[HeldChange]) -> dict[Outage, HeldWithdrawals]:
         """Return, for each outage, its withdrawals that await approval or were rejected."""
         waiting: dict[Outage, HeldWithdrawals] = {}
-        for question in held:
-            if question.kind != "withdrawal":
+        for change in held:
+            if change.kind != "withdrawal":
                 continue
-            dead = self._failed_addresses.get(question.lb, {})
-            for one in [dead[a] for a in question.addresses if a in dead]:
+            failed = self._failed_addresses.get(change.lb, {})
+            for one in [failed[a] for a in change.addresses if a in failed]:
                 ours = waiting.setdefault(one.outage, HeldWithdrawals())
-                if question.dropped_by is not None:
-                    ours.rejected[question.lb] += one.endpoints
+                if change.dropped_by is not None:
+                    ours.rejected[change.lb] += one.endpoints
                     continue
-                if not ours.ids or ours.ids[-1] != question.id:
-                    ours.ids.append(question.id)
-                    ours.changes[question.lb] += 1
-                ours.held[question.lb] += one.endpoints
+                if not ours.ids or ours.ids[-1] != change.id:
+                    ours.ids.append(change.id)
+                    ours.changes[change.lb] += 1
+                ours.held[change.lb] += one.endpoints
         return waiting
 
 
@@ -303,7 +304,7 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
 
 
 def _dns_status(
-    death: DownAddress,
+    failure: DownAddress,
     view: LoadBalancerView | None,
     served: Container[str],
     unconfirmed: Container[str],
@@ -312,12 +313,12 @@ def _dns_status(
 ) -> DnsStatus:
     if view is None or view.published is None:
         return "unknown"
-    if not death.published:
-        if death.address in served:
+    if not failure.published:
+        if failure.address in served:
             return "served"
-        if death.address in unconfirmed:
+        if failure.address in unconfirmed:
             return "unknown"
         return "withdrawn" if was_published else "absent"
-    if view.rule in _KEPT_BY_RULE and death.address in view.desired:
+    if view.rule in _KEPT_BY_RULE and failure.address in view.desired:
         return _KEPT_BY_RULE[view.rule]
     return "published"

@@ -9,9 +9,10 @@ from dataclasses import dataclass
 from heapq import nsmallest
 
 from dnslb.api import legacy_text
-from dnslb.decide.status import explanations
+from dnslb.api.text import is_or_are, join_words, plural
 from dnslb.decide.status.alerts.balancers import published_suffix
 from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, HeldWithdrawals, Outage
+from dnslb.decide.status.explanations import describe_override
 from dnslb.model.balancers.site_names import to_subject
 from dnslb.model.operator_commands import Cordon
 from dnslb.model.state.decision_settings import Settings
@@ -61,21 +62,21 @@ def build_outage_alert(
         mentioned += sorted(outage.names)
     else:
         sentence = text.of_many_names(endpoint_count)
-    if halved := [name for name in outage.names if views[name].families_lost]:
-        lost = views[halved[0]].families_lost
-        halved = [name for name in halved if views[name].families_lost == lost]
-        sentence += f"{link} no healthy {lost[0]} address for {_list_names(halved)}"
+    if without_family := [name for name in outage.names if views[name].families_lost]:
+        lost = views[without_family[0]].families_lost
+        without_family = [name for name in without_family if views[name].families_lost == lost]
+        sentence += f"{link} no healthy {lost[0]} address for {_list_names(without_family)}"
     next_step, facts = _next_step(outage, waiting)
     # These outages are notified, so their text must be enough to act on.
     at_a_site = outage.names if len(outage.sites) == 1 and any(outage.sites) else ()
     urgent = [views[name] for name in _shown_names(outage.down or waiting.held or at_a_site)]
     if urgent and urgent[0].failure:
         sentence += f". Last check of {urgent[0].failure}"
-    if spare := next((view for view in urgent if view.overridden_up), None):
-        note, step = _describe_overridden(spare, settings)
+    if overridden := next((view for view in urgent if view.overridden_up), None):
+        note, step = _describe_overridden(overridden, settings)
         sentence += f". {note}"
         next_step = f"{next_step}; {step}" if waiting.ids else f"{step}; otherwise {next_step}"
-    facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *_shown_names(halved)])))
+    facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *_shown_names(without_family)])))
     return StatusAlert.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
 
 
@@ -83,7 +84,7 @@ def _describe_overridden(view: LoadBalancerView, settings: Settings) -> tuple[st
     """Name a healthy address that an override keeps out of DNS, and the step that restores it."""
     address, override = view.overridden_up[0]
     address, name = address.removesuffix("."), settings.unambiguous_name(view.name)
-    note = f"{address} is healthy, but {explanations.describe_override(override)}"
+    note = f"{address} is healthy, but {describe_override(override)}"
     command = (
         f"dnslbctl clear {to_subject(override.site) if override.site else address} --lb {name}"
     )
@@ -115,11 +116,11 @@ class _OutageText:
             text = failed + self._status(outage, limit)
         else:
             cause, held = self._cause(outage), self._held_changes(outage) + limit
-            text = f"{failed}; " + _join(
+            text = f"{failed}; " + join_words(
                 [_describe_status_of_some(*one, held, cause) for one in counts.items()]
             )
         if outage.down:
-            is_in_dns = not outage.fates.keys().isdisjoint(_WHY_PUBLISHED)
+            is_in_dns = not outage.statuses.keys().isdisjoint(_WHY_PUBLISHED)
             return f"{name} is down: {text}{'' if is_in_dns else published_suffix(view)}"
         if view.living:
             return f"{text}; {view.living} of {view.total} endpoints healthy"
@@ -142,12 +143,12 @@ class _OutageText:
             part, listed = outage.restricted_to(names), _list_names(names)
             head = where = ""
             if part.down:
-                head = f"{listed} {explanations.is_or_are(names)} down: "
+                head = f"{listed} {is_or_are(names)} down: "
             elif outage.down and self._is_degraded_by_withdrawal(part):
                 what = f"{part.endpoints} endpoints were"
                 if _is_of_one_address(part):
                     what = f"{next(iter(part.addresses)).removesuffix('.')} was"
-                verb = explanations.is_or_are(names)
+                verb = is_or_are(names)
                 sentences.append(f"{listed} {verb} degraded ({what} withdrawn)")
                 continue
             elif len(groups) > 1:
@@ -165,13 +166,13 @@ class _OutageText:
         text = self._failures(outage, total=endpoint_count) + self._status(outage)
         if not down:
             return f"{text}. This affects {_list_names(outage.names)}"
-        verb = explanations.is_or_are(down)
+        verb = is_or_are(down)
         return f"{_list_names(down)} {verb} down, and more names are affected. In total, {text}"
 
     def _is_degraded_by_withdrawal(self, part: Outage) -> bool:
         """Return whether all failed addresses were withdrawn, and all names are only degraded."""
         states = {self.views[name].state for name in part.names}
-        return states == {"degraded"} and part.fates.keys() == {"withdrawn"}
+        return states == {"degraded"} and part.statuses.keys() == {"withdrawn"}
 
     def _held_changes(self, part: Outage) -> str:
         """Return `` in N changes`` if the held withdrawals do not have one change each."""
@@ -179,7 +180,7 @@ class _OutageText:
         changes = sum(self.waiting.changes[name] for name in held if name in part.names)
         if changes == sum(number for name, number in held.items() if name in part.names):
             return ""
-        return f" in {explanations.plural(changes, 'change')}"
+        return f" in {plural(changes, 'change')}"
 
     def _failures(self, part: Outage, *, where: str = "", total: int = 0) -> str:
         """Say which endpoints failed, of ``total`` or else of those of the affected names."""
@@ -223,7 +224,7 @@ class _OutageText:
 
     def _count_by_status(self, part: Outage) -> dict[str, int]:
         """Return the number of failed endpoints with each DNS status, in `_STATUS_ORDER`."""
-        counts = Counter(part.fates)
+        counts = Counter(part.statuses)
         for status, by_name in (("held", self.waiting.held), ("rejected", self.waiting.rejected)):
             counts[status] = sum(number for name, number in by_name.items() if name in part.names)
             counts["published"] -= counts[status]
@@ -232,11 +233,11 @@ class _OutageText:
 
     def _cause(self, part: Outage) -> str:
         """Return why the pending withdrawals wait, if all of them wait for the same reason."""
-        if "published" not in part.fates:
+        if "published" not in part.statuses:
             return ""
         shared = ""
         for name, losses in part.names.items():
-            if pending := {one.address for one in losses if one.fate == "published"}:
+            if pending := {one.address for one in losses if one.status == "published"}:
                 view = self.views[name]
                 # An address that is still desired would stay in DNS regardless.
                 cause = self.blocker(view) if pending.isdisjoint(view.desired) else ""
@@ -267,8 +268,8 @@ def _list_names(names: Collection[str]) -> str:
     """List the first few load balancers and count the rest, e.g. ``a, b, c and 2 other names``."""
     shown = _shown_names(names)
     if more := len(names) - len(shown):
-        shown.append(explanations.plural(more, "other name"))
-    return _join(shown)
+        shown.append(plural(more, "other name"))
+    return join_words(shown)
 
 
 def _describe_common_status(status: str, limit: str, cause: str, *, is_one: bool) -> str:
@@ -291,17 +292,13 @@ def _describe_status_of_some(status: str, endpoints: int, limit: str, cause: str
     was, is_ = ("was", "is") if endpoints == 1 else ("were", "are")
     return {
         "withdrawn": f"{endpoints} {was} withdrawn from DNS",
-        "held": f"{explanations.plural(endpoints, 'withdrawal')} {is_} held for approval{limit}",
-        "rejected": f"{explanations.plural(endpoints, 'withdrawal')} {was} rejected by an operator",
+        "held": f"{plural(endpoints, 'withdrawal')} {is_} held for approval{limit}",
+        "rejected": f"{plural(endpoints, 'withdrawal')} {was} rejected by an operator",
         "published": f"{endpoints} {is_} still in DNS{cause}",
         "served": f"{endpoints} {is_} still returned by a name server",
         "absent": f"{endpoints} {is_} not in DNS",
         "unknown": f"{endpoints} may be in DNS (records not read yet)",
     }.get(status) or f"{endpoints} {is_} kept in DNS{_WHY_PUBLISHED[status]}"
-
-
-def _join(clauses: list[str]) -> str:
-    return " and ".join(filter(None, (", ".join(clauses[:-1]), clauses[-1])))
 
 
 def _describe_limit(waiting: HeldWithdrawals, settings: Settings) -> str:

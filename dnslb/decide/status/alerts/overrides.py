@@ -20,8 +20,8 @@ _EXPIRY_WARNING_S_MIN, _EXPIRY_WARNING_S_MAX = 45.0, 3600.0
 """The shortest and the longest time before an override's expiry during which an alert warns of it.
 
 The warning lasts for the final tenth of the override's duration, up to the maximum. If that tenth
-is less than the minimum, there is no warning: nobody could act in time, and the operator who set so
-short an override still remembers it.
+is less than the minimum, there is no warning: there would be no time to act, and the operator who
+set so short an override still remembers it.
 """
 
 
@@ -29,15 +29,15 @@ def override_and_pause_alerts(
     operator: OperatorState, settings: Settings, now: Now
 ) -> list[StatusAlert]:
     """Return alerts for all pauses, and for overrides that expire soon or may be forgotten."""
-    rows = []
+    alerts = []
     for pause in operator.pauses.values():
         where = pause.scope or "everything"
         scope = f" for {pause.scope}" if pause.scope else ""
         text = f"DNS updates{scope} are {explanations.describe_pause(pause)}"
-        endless = pause.expires_wall is None and now.wall >= _warning_time_wall(pause)
-        severity: Severity = "warning" if endless else "info"
+        is_forgotten = pause.expires_wall is None and now.wall >= _warning_time_wall(pause)
+        severity: Severity = "warning" if is_forgotten else "info"
         step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
-        rows.append(StatusAlert.new(severity, Kind.PAUSED, where, text, step))
+        alerts.append(StatusAlert.new(severity, Kind.PAUSED, where, text, step))
     for override in operator.overrides.values():
         warning_wall = _warning_time_wall(override)
         # A short override gets no warning, not even between its expiry and its removal.
@@ -58,26 +58,27 @@ def override_and_pause_alerts(
                 f"to extend the override, run dnslbctl{only} {override.kind} {subject} "
                 "--reason TEXT --for 1h"
             )
-        rows.append(StatusAlert.new("warning", kind, override.endpoint, text, step, facts))
-    return rows
+        alerts.append(StatusAlert.new("warning", kind, override.endpoint, text, step, facts))
+    return alerts
 
 
-def _warning_time_wall(order: Override | Pause) -> float:
+def _warning_time_wall(override: Override | Pause) -> float:
     """Return the wall-clock time at which an override or pause starts to raise a warning.
 
     That is shortly before it expires or, if it has no expiry, once it has been active for so long
     that it may have been forgotten.
     """
-    if order.expires_wall is not None:
-        length_s = order.expires_wall - order.created_wall
+    if override.expires_wall is not None:
+        length_s = override.expires_wall - override.created_wall
         notice_s = min(_EXPIRY_WARNING_S_MAX, _EXPIRY_WARNING_SHARE * length_s)
-        return order.expires_wall - (notice_s if notice_s >= _EXPIRY_WARNING_S_MIN else 0.0)
-    is_drain = isinstance(order, Override) and order.kind == "drain"
-    return order.created_wall + (_NO_EXPIRY_DRAIN_WARNING_S if is_drain else _NO_EXPIRY_WARNING_S)
+        return override.expires_wall - (notice_s if notice_s >= _EXPIRY_WARNING_S_MIN else 0.0)
+    is_drain = isinstance(override, Override) and override.kind == "drain"
+    after_s = _NO_EXPIRY_DRAIN_WARNING_S if is_drain else _NO_EXPIRY_WARNING_S
+    return override.created_wall + after_s
 
 
 def next_override_warning_s(operator: OperatorState, now: Now) -> float | None:
     """Return the seconds until the next override or pause becomes a warning, or None."""
-    orders: list[Override | Pause] = [*operator.overrides.values(), *operator.pauses.values()]
-    waits = [_warning_time_wall(order) - now.wall for order in orders]
+    active: list[Override | Pause] = [*operator.overrides.values(), *operator.pauses.values()]
+    waits = [_warning_time_wall(override) - now.wall for override in active]
     return min((wait for wait in waits if wait > 0), default=None)

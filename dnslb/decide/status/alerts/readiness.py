@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping
 
-from dnslb.decide.status.explanations import join_limited
+from dnslb.api.text import join_limited
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import RRsetKey
@@ -37,8 +37,8 @@ class ReadinessAlerts:
             or built[1] is not settings
             or built[3] is not zone.proxied
         ):
-            rows = _alerts(name, zone.all_blockers(settings), settings.by_name)
-            built = self._built[name] = zone.blockers, settings, rows, zone.proxied
+            alerts = _alerts(name, zone.all_blockers(settings), settings.by_name)
+            built = self._built[name] = zone.blockers, settings, alerts, zone.proxied
         return built[2]
 
 
@@ -58,19 +58,19 @@ def _alerts(
 ) -> list[StatusAlert]:
     """Return one critical alert for each cause. Its subject is the first name with that cause."""
     groups = list(names_by_blocker(blockers, configured).items())
-    rows: dict[str, StatusAlert] = {}
+    alerts: dict[str, StatusAlert] = {}
     for blocker, names in groups[:CAUSES_MAX]:
         text = f"{join_limited(names, 3)} cannot fail over: {blocker.cause}"
         # Each alert needs a unique subject. A name appears twice if its A and AAAA records are
         # blocked for different reasons, so the second alert gets a suffix.
-        subject = f"{names[0]} AAAA" if names[0] in rows else names[0]
+        subject = f"{names[0]} AAAA" if names[0] in alerts else names[0]
         step, facts = blocker.fix or _RECHECK_ADVICE, AlertFacts(provider_error=blocker.cause)
         if len(names) > 1:
             facts = facts._replace(shown_subject=join_limited(names, 2))
-        rows[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step, facts)
+        alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step, facts)
     if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
         text = f"more names in zone {zone} cannot fail over: {join_limited(rest, 3)}"
         step = "run 'dnslb check provider --config FILE' to list every cause"
         subject = f"{zone} (more)"
-        rows[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step)
-    return list(rows.values())
+        alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step)
+    return list(alerts.values())

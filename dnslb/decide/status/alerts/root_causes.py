@@ -15,95 +15,94 @@ _CAUSES = frozenset(
 )
 
 
-def root_causes_by_subject(rows: Iterable[StatusAlert]) -> dict[str, StatusAlert]:
+def root_causes_by_subject(alerts: Iterable[StatusAlert]) -> dict[str, StatusAlert]:
     """Return the alerts that can be root causes, keyed as `StatusAlert.part_of` refers to them."""
-    roots = [row for row in rows if row.part_of is None]
+    roots = [alert for alert in alerts if alert.part_of is None]
     # Any critical alert can be the obstacle of a failover, but the usual causes take precedence.
-    found = {row.subject: row for row in roots if row.severity == "critical"}
-    return found | {row.subject: row for row in roots if row.kind in _CAUSES}
+    found = {alert.subject: alert for alert in roots if alert.severity == "critical"}
+    return found | {alert.subject: alert for alert in roots if alert.kind in _CAUSES}
 
 
 def link_to_root_causes(
-    rows: Iterable[StatusAlert], zones: Mapping[str, ZoneView]
+    alerts: Iterable[StatusAlert], zones: Mapping[str, ZoneView]
 ) -> list[StatusAlert]:
     """Return the alerts, with `StatusAlert.part_of` set on each one that has a root cause.
 
     ``zones`` is used to look up the provider for an alert about a zone.
     """
-    return _link_named_causes(_link_symptoms(list(rows), zones))
+    return _link_named_causes(_link_symptoms(list(alerts), zones))
 
 
-def _link_named_causes(rows: list[StatusAlert]) -> list[StatusAlert]:
+def _link_named_causes(alerts: list[StatusAlert]) -> list[StatusAlert]:
     """Link each alert that names its possible causes with them, so that one root remains.
 
     A critical one among them is the cause. A warning instead becomes part of a critical alert that
     names it, as when a blocked failover quotes its obstacle.
     """
-    effects = [
-        i for i, row in enumerate(rows) if not row.part_of and row.facts and row.facts.causes
-    ]
-    roots, positions = (root_causes_by_subject(rows), _positions(rows)) if effects else ({}, {})
+    effects = [i for i, a in enumerate(alerts) if not a.part_of and a.facts and a.facts.causes]
+    roots, positions = (root_causes_by_subject(alerts), _positions(alerts)) if effects else ({}, {})
     for i in effects:
-        related = [positions[key] for key in (rows[i].facts or NO_FACTS).causes if key in positions]
-        tops = (roots.get(rows[j].part_of or "", rows[j]) for j in related)
+        causes = (alerts[i].facts or NO_FACTS).causes
+        related = [positions[key] for key in causes if key in positions]
+        tops = (roots.get(alerts[j].part_of or "", alerts[j]) for j in related)
         if (cause := next(filter(_is_critical_obstacle, tops), None)) is not None:
-            rows[i] = rows[i]._replace(part_of=cause.subject)
-        for j in related if rows[i].severity == "critical" else ():
-            if rows[j].severity == "warning" and rows[j].part_of is None:
-                rows[j] = rows[j]._replace(part_of=rows[i].part_of or rows[i].subject)
-    return rows
+            alerts[i] = alerts[i]._replace(part_of=cause.subject)
+        for j in related if alerts[i].severity == "critical" else ():
+            if alerts[j].severity == "warning" and alerts[j].part_of is None:
+                alerts[j] = alerts[j]._replace(part_of=alerts[i].part_of or alerts[i].subject)
+    return alerts
 
 
-def _is_critical_obstacle(row: StatusAlert) -> bool:
-    return row.severity == "critical" and row.kind != Kind.FAILOVER_BLOCKED and not row.part_of
+def _is_critical_obstacle(one: StatusAlert) -> bool:
+    return one.severity == "critical" and one.kind != Kind.FAILOVER_BLOCKED and not one.part_of
 
 
-def _positions(rows: Iterable[StatusAlert]) -> dict[tuple[str, str], int]:
+def _positions(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str], int]:
     """Index the alerts by every key that `AlertFacts.causes` may use for them."""
     positions: dict[tuple[str, str], int] = {}
-    for i, row in enumerate(rows):
-        positions[row.kind, row.subject] = i
-        positions.setdefault((row.kind, ""), i)
+    for i, alert in enumerate(alerts):
+        positions[alert.kind, alert.subject] = i
+        positions.setdefault((alert.kind, ""), i)
         # With several providers, a provider's own alerts end with its name in parentheses.
-        positions.setdefault((row.kind, row.subject.partition(" (")[0]), i)
+        positions.setdefault((alert.kind, alert.subject.partition(" (")[0]), i)
     return positions
 
 
-def _link_symptoms(rows: list[StatusAlert], zones: Mapping[str, ZoneView]) -> list[StatusAlert]:
+def _link_symptoms(alerts: list[StatusAlert], zones: Mapping[str, ZoneView]) -> list[StatusAlert]:
     """Link each alert to the first of its kind's possible causes that is firing and fits it."""
     firing: dict[str, list[StatusAlert]] = {}
-    for row in rows:
-        if row.kind in _CAUSES:
-            firing.setdefault(row.kind, []).append(row)
-    disputed = {row.subject for row in rows if row.kind in (Kind.UNKNOWN, Kind.DISAGREEMENT)}
-    for i, row in enumerate(rows if firing else ()):
-        if row.part_of is not None or not _may_be_symptom(row, disputed):
+    for alert in alerts:
+        if alert.kind in _CAUSES:
+            firing.setdefault(alert.kind, []).append(alert)
+    disputed = {one.subject for one in alerts if one.kind in (Kind.UNKNOWN, Kind.DISAGREEMENT)}
+    for i, alert in enumerate(alerts if firing else ()):
+        if alert.part_of is not None or not _may_be_symptom(alert, disputed):
             continue
-        groups = (firing.get(cause.id, ()) for cause in entry_of(row.kind).causes)
-        found = (one for alike in groups for one in alike if _explains(one, len(alike), row, zones))
+        groups = (firing.get(cause.id, ()) for cause in entry_of(alert.kind).causes)
+        found = (c for alike in groups for c in alike if _explains(c, len(alike), alert, zones))
         if (cause := next(found, None)) is not None:
-            rows[i] = row._replace(part_of=cause.subject)
-    return rows
+            alerts[i] = alert._replace(part_of=cause.subject)
+    return alerts
 
 
-def _may_be_symptom(row: StatusAlert, disputed: Container[str]) -> bool:
-    match row.kind:
+def _may_be_symptom(alert: StatusAlert, disputed: Container[str]) -> bool:
+    match alert.kind:
         case Kind.DEGRADED:  # Agents explain only the endpoints that lack a majority.
-            return row.subject in disputed
+            return alert.subject in disputed
         case Kind.RAFT_REFUSED:  # As a warning, it quotes a running member's own reason.
-            return row.severity == "info"
-    return row.kind != Kind.FAILOVER_BLOCKED
+            return alert.severity == "info"
+    return alert.kind != Kind.FAILOVER_BLOCKED
 
 
 def _explains(
-    cause: StatusAlert, alike: int, row: StatusAlert, zones: Mapping[str, ZoneView]
+    cause: StatusAlert, alike: int, alert: StatusAlert, zones: Mapping[str, ZoneView]
 ) -> bool:
-    """Return whether ``cause``, one of ``alike`` alerts of its kind, concerns what ``row`` does."""
-    entry, zone = entry_of(cause.kind), row.subject.partition(" at ")[0]
+    """Return whether ``cause``, one of ``alike`` alerts of its kind, is about the same thing."""
+    entry, zone = entry_of(cause.kind), alert.subject.partition(" at ")[0]
     if entry.by_error:
         # The zone's error may wrap the refusal, e.g. after a partial write.
         error = (cause.facts or NO_FACTS).provider_error
-        return bool(error) and error in (row.facts or NO_FACTS).provider_error
+        return bool(error) and error in (alert.facts or NO_FACTS).provider_error
     match entry.scope:
         case "outage":
             return False  # `OutageGrouper` knows which outage an alert belongs to.
@@ -113,8 +112,8 @@ def _explains(
             provider = zones[zone].provider if zone in zones else ""
             server = f"{DNS_SERVER} ({provider})" if provider else DNS_SERVER
             return cause.subject in (server, provider_alert_subject(provider))
-        case "host" if entry_of(row.kind).scope == "host":
-            return cause.subject == row.subject
+        case "host" if entry_of(alert.kind).scope == "host":
+            return cause.subject == alert.subject
     return alike == 1
 
 

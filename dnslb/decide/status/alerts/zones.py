@@ -22,47 +22,47 @@ fail over. The delay only allows for the retries after a transient error.
 
 def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[StatusAlert]:
     """Return the alert for a zone that cannot be read or written, if it is failing."""
-    trouble = zone.current_failure
-    if trouble is None:
+    failure = zone.current_failure
+    if failure is None:
         return []
     where = f" at {provider}" if provider else ""
-    text = f"zone {zone.name}{where}: {trouble.error}"
+    text = f"zone {zone.name}{where}: {failure.error}"
     if zone.refused_names:  # The error starts with these names.
-        text = f"in zone {zone.name}{where}, dnslb cannot update {trouble.error}"
-    elif trouble.silent_server:
+        text = f"in zone {zone.name}{where}, dnslb cannot update {failure.error}"
+    elif failure.silent_server:
         text = f"cannot update {text}"
-    elif not where and trouble.error.startswith(f"{zone.name} "):
-        text = f"zone {trouble.error}"
+    elif not where and failure.error.startswith(f"{zone.name} "):
+        text = f"zone {failure.error}"
     elif zone.read_trouble and not zone.fence_trouble:
         text = f"cannot read {text}"
     if zone.came_from:
         name, before = min(zone.came_from.items())
         text = (
             f"{name} has moved from zone {before} to zone {zone.name}, so its old records are "
-            f"no longer served, and dnslb cannot update the new zone: {trouble.error}"
+            f"no longer served, and dnslb cannot update the new zone: {failure.error}"
         )
-    step, facts = _retry_step(trouble, shows_count=True), _facts_of(trouble)
+    step, facts = _retry_step(failure, shows_count=True), _facts_of(failure)
     if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
         # The readiness check words the same refusal differently. Its wording links the two alerts.
         facts = facts._replace(provider_error=blocker.cause)
     return [
-        StatusAlert.new(_severity([trouble], now), Kind.ZONE_ERROR, zone.name, text, step, facts)
+        StatusAlert.new(_severity([failure], now), Kind.ZONE_ERROR, zone.name, text, step, facts)
     ]
 
 
-def _retry_step(trouble: FailureStreak, *, shows_count: bool = False) -> str:
+def _retry_step(failure: FailureStreak, *, shows_count: bool = False) -> str:
     """Return the next step for a provider failure, whose own text usually gives the fix."""
-    if trouble.next_step:
-        return trouble.next_step
-    count = f" (failed {trouble.failures} times)" if shows_count and trouble.failures > 1 else ""
-    if trouble.is_refusal:
+    if failure.next_step:
+        return failure.next_step
+    count = f" (failed {failure.failures} times)" if shows_count and failure.failures > 1 else ""
+    if failure.is_refusal:
         return (
             "fix the cause, then run dnslbctl sync, or dnslbctl reload if you changed the "
             f"configuration{count}"
         )
-    if trouble.silent_server:
+    if failure.silent_server:
         return (
-            f"restore access to the DNS server at {trouble.silent_server}; dnslb keeps "
+            f"restore access to the DNS server at {failure.silent_server}; dnslb keeps "
             f"retrying{count}, and dnslbctl sync retries at once"
         )
     return (
@@ -70,15 +70,15 @@ def _retry_step(trouble: FailureStreak, *, shows_count: bool = False) -> str:
     )
 
 
-def _facts_of(trouble: FailureStreak) -> AlertFacts:
-    return AlertFacts(server=trouble.silent_server, provider_error=trouble.error)
+def _facts_of(failure: FailureStreak) -> AlertFacts:
+    return AlertFacts(server=failure.silent_server, provider_error=failure.error)
 
 
 def provider_failure_alerts(
     failing: Mapping[str, Mapping[str, FailureStreak]], now: Now
 ) -> list[StatusAlert]:
     """Return one summary alert for each provider that has several failing zones."""
-    rows = []
+    alerts = []
     for provider, zones in failing.items():
         if len(zones) > 1:
             name, oldest = next(iter(zones.items()))
@@ -88,17 +88,9 @@ def provider_failure_alerts(
                 text = f"{len(zones)} zones{where} have errors; the first to fail was {name}"
             text += f": {oldest.error}"
             severity, facts = _severity([oldest], now), _facts_of(oldest)
-            rows.append(
-                StatusAlert.new(
-                    severity,
-                    Kind.ZONE_ERRORS,
-                    provider_alert_subject(provider),
-                    text,
-                    _retry_step(oldest),
-                    facts,
-                )
-            )
-    return rows
+            subject, step = provider_alert_subject(provider), _retry_step(oldest)
+            alerts.append(StatusAlert.new(severity, Kind.ZONE_ERRORS, subject, text, step, facts))
+    return alerts
 
 
 def escalates_in_s(zone: ZoneState, now: Now) -> float:
@@ -106,8 +98,8 @@ def escalates_in_s(zone: ZoneState, now: Now) -> float:
 
     The result is 0 or negative if the alert is already critical, or if the zone is not failing.
     """
-    trouble = zone.current_failure
-    return 0.0 if trouble is None else trouble.since_wall + _ZONE_CRITICAL_AFTER_S - now.wall
+    failure = zone.current_failure
+    return 0.0 if failure is None else failure.since_wall + _ZONE_CRITICAL_AFTER_S - now.wall
 
 
 def propagation_alerts(
@@ -117,7 +109,7 @@ def propagation_alerts(
 
     ``outdated_only`` leaves out the servers that do not respond, or need no action.
     """
-    rows = [
+    alerts = [
         StatusAlert.new(
             "warning" if lag.is_fault else "info",
             Kind.NOT_PUBLISHED,
@@ -141,45 +133,41 @@ def propagation_alerts(
             "list the name servers to query in verify-servers, or set it to off to disable "
             "verification"
         )
-        rows.append(StatusAlert.new("info", Kind.NOT_VERIFIED, zone.name, text, step))
-    return rows
+        alerts.append(StatusAlert.new("info", Kind.NOT_VERIFIED, zone.name, text, step))
+    return alerts
 
 
 def missing_zone_alert(name: str, provider: ProviderSettings) -> StatusAlert:
     """Return the alert for a name whose zone does not exist at the provider."""
-    asked = f"provider {provider.name}" if provider.name else "the provider"
-    return StatusAlert.new(
-        "critical",
-        Kind.NO_ZONE,
-        name,
-        f"{name} is not published: {asked} has no zone for it",
-        explanations.missing_zone_next_step(name, provider.kind),
-    )
+    who = f"provider {provider.name}" if provider.name else "the provider"
+    text = f"{name} is not published: {who} has no zone for it"
+    step = explanations.missing_zone_next_step(name, provider.kind)
+    return StatusAlert.new("critical", Kind.NO_ZONE, name, text, step)
 
 
 def zone_lookup_alerts(
-    troubles: Mapping[str, FailureStreak], settings: Settings, now: Now
+    failures: Mapping[str, FailureStreak], settings: Settings, now: Now
 ) -> list[StatusAlert]:
     """Return alerts for names whose zone lookup failed, one per error and provider."""
     alike: dict[tuple[str, str], list[str]] = {}
-    for name, trouble in troubles.items():
-        alike.setdefault((trouble.error, settings.provider_of(name).name), []).append(name)
-    rows = []
+    for name, failure in failures.items():
+        alike.setdefault((failure.error, settings.provider_of(name).name), []).append(name)
+    alerts = []
     for (error, provider), names in alike.items():
-        severity = _severity((troubles[name] for name in names), now)
+        severity = _severity((failures[name] for name in names), now)
         where = f" at {provider}" if provider else ""
         text = (
             f"cannot update {join_limited(names, 3)}, because the zone "
             f"lookup{where} failed: {error}"
         )
-        step, facts = _retry_step(troubles[names[0]]), _facts_of(troubles[names[0]])
-        rows.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, step, facts))
-    return rows
+        step, facts = _retry_step(failures[names[0]]), _facts_of(failures[names[0]])
+        alerts.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, step, facts))
+    return alerts
 
 
-def _severity(troubles: Iterable[FailureStreak], now: Now) -> Severity:
+def _severity(failures: Iterable[FailureStreak], now: Now) -> Severity:
     """Return the severity of provider failures: critical if they persist or one is a refusal."""
     is_critical = any(
-        one.is_refusal or now.wall - one.since_wall >= _ZONE_CRITICAL_AFTER_S for one in troubles
+        one.is_refusal or now.wall - one.since_wall >= _ZONE_CRITICAL_AFTER_S for one in failures
     )
     return "critical" if is_critical else "warning"
