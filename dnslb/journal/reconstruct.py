@@ -109,8 +109,7 @@ class ReconstructedState:
             case LoadBalancerLine():
                 self._add_loadbalancer(line)
             case LoadBalancerRemovedLine(name=name):
-                for known in (self._loadbalancers, self._endpoints, self._decisions):
-                    known.pop(name, None)
+                self._remove_loadbalancer(name)
             case DnsChangeLine(change=change):
                 self._add_change(change)
             case LogEntryLine(kind="election", fields={"leader": str(leader)}):
@@ -159,6 +158,10 @@ class ReconstructedState:
         past = self._decisions.setdefault(line.name, deque(maxlen=DECISIONS_MAX))
         if not past or replace(past[-1], at_wall=decided.at_wall) != decided:
             past.append(decided)
+
+    def _remove_loadbalancer(self, name: str) -> None:
+        for known in (self._loadbalancers, self._endpoints, self._decisions):
+            known.pop(name, None)
 
     @property
     def state(self) -> StoredState:
