@@ -20,11 +20,11 @@ from typing import Any
 
 import pytest
 
-WAITING = ("tests/system/", "tests/deploy/", "tests/console/")
+WAITING = ("tests/system/", "tests/deploy/", "tests/dnslbctl/console/")
 """Tests that wait for processes more than they compute."""
 LONGEST = (
     "tests/system/test_raft_",
-    "tests/console/test_incidents",
+    "tests/dnslbctl/console/test_incidents",
     "tests/deploy/test_systemd",
     "tests/generated/",
     "tests/sim/",

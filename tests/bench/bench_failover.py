@@ -15,7 +15,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from tests.system.stage import Stage
+from tests.system.harness import Stage
 
 ROUNDS = 12
 

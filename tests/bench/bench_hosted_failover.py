@@ -24,12 +24,12 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.bench.bench_hoster import SHARED, Daemon, own, wait_until
+from tests.bench.bench_shared_server import SHARED, Daemon, own, wait_until
 from tests.doubles.hosted.api import SECRET, ZONE, Call, Fault, HostedApi, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.route53_moto import NAMESPACE, MotoRoute53
-from tests.providers.route53_stage import AWS_ENVIRONMENT
-from tests.system.stage import Endpoint
+from tests.providers.route53.harness import AWS_ENVIRONMENT
+from tests.system.harness import Endpoint
 
 CALL_S = 0.1
 WORKLOADS = ((20, 1), (2000, 1), (2000, 50))

@@ -51,9 +51,9 @@ from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRset, RRsetKey, ZoneReading
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.bench.bench_hoster import Daemon, Files, own, wait_until
+from tests.bench.bench_shared_server import Daemon, Files, own, wait_until
 from tests.decide.world import World, balancer, settings
-from tests.system.stage import CLI, Endpoint
+from tests.system.harness import CLI, Endpoint
 
 ENDPOINTS = 20_000
 SHAPES = {"zones": (2000, 1, 10), "names": (1, 5000, 4), "both": (2000, 5, 2)}

@@ -18,13 +18,13 @@ from dnslb.model.dns.records import Capabilities
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.config.loading import MINIMAL, Loader
 
-MISTAKES = Path(__file__).with_name("mistakes")
+INVALID = Path(__file__).with_name("invalid")
 
 
 def test_all_errors_are_reported_at_once_with_their_locations(loader: Loader) -> None:
     argv = ["-prot", "5", "--listen=1.2.3", "extra"]
-    told = loader.problems((MISTAKES / "dnslb.toml").read_text(), argv)
-    assert told == (MISTAKES / "told.txt").read_text().splitlines()
+    told = loader.problems((INVALID / "dnslb.toml").read_text(), argv)
+    assert told == (INVALID / "errors.txt").read_text().splitlines()
 
 
 @pytest.mark.parametrize(

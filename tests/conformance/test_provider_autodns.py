@@ -24,7 +24,7 @@ from tests.conformance.provider import (
 )
 from tests.doubles.autodns.server import AutoDns
 from tests.doubles.autodns.zones import record
-from tests.providers.autodns_stage import Stage, foreign, marker_record, run_on_mock_clock
+from tests.providers.autodns.harness import Stage, foreign, marker_record, run_on_mock_clock
 
 OURS = {WWW, API, NEW}
 

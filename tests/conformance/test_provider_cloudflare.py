@@ -7,7 +7,7 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import ProviderSuite
-from tests.providers.cloudflare_stage import CloudflareBench, bench
+from tests.providers.cloudflare.harness import CloudflareBench, bench
 
 __all__ = ["bench"]
 

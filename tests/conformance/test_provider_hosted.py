@@ -14,7 +14,7 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import ProviderSuite
-from tests.providers.hosted_stage import CLASSES, Host, HostedBench, host
+from tests.providers.octodns.hosted_harness import CLASSES, Host, HostedBench, host
 
 __all__ = ["host"]
 

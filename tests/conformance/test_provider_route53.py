@@ -9,7 +9,7 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import ProviderSuite
-from tests.providers.route53_stage import Route53Bench, bench
+from tests.providers.route53.harness import Route53Bench, bench
 
 __all__ = ["bench"]
 

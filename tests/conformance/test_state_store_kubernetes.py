@@ -13,7 +13,7 @@ from dnslb.ports import StateStore
 from tests.conformance.state_store import Published, StateStoreSuite, running
 from tests.doubles.kubernetes_api.direct import Mishap
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS
-from tests.election.kubernetes_ground import NAME, NAMESPACE, Ground
+from tests.election.kubernetes.state_store_harness import NAME, NAMESPACE, Ground
 
 
 class KubernetesBench:

@@ -21,7 +21,7 @@ from dnslb.decide.events_and_actions import (
 )
 from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock
-from tests.daemon.pieces import lease, report
+from tests.daemon.sample_data import lease, report
 
 
 class Store:

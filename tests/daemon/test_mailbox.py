@@ -17,7 +17,7 @@ from dnslb.decide.events_and_actions import (
     ZoneLookupEnded,
 )
 from dnslb.model.operator_commands import Command
-from tests.daemon.pieces import lease, report
+from tests.daemon.sample_data import lease, report
 
 
 def taken(mailbox: Mailbox) -> list[Event]:

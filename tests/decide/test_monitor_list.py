@@ -11,7 +11,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
 )
 from dnslb.model.state.decision_settings import Settings
-from tests.decide.visitors import visited
+from tests.decide.auto_check_servers import visited
 from tests.decide.world import World, balancer, settings
 
 ONE = balancer("www.example.org", "192.0.2.1", "192.0.2.2")

@@ -15,12 +15,12 @@ from pathlib import Path
 from tests.deploy.guides import Reply
 from tests.deploy.manifests import Object, Pod
 from tests.deploy.pods import Running
-from tests.deploy.sealed import Sealed
-from tests.deploy.switch import GATEWAY, Switch
+from tests.deploy.sandbox import Sealed
+from tests.deploy.virtual_network import GATEWAY, Switch
 from tests.patience import looks
 from tests.system.kube_apiserver import IN_CLUSTER_NAME
 from tests.system.kube_namespace import Namespace
-from tests.system.raft_stage import MOVING
+from tests.system.raft_harness import MOVING
 from tests.system.tcp_relay import TcpRelay
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"

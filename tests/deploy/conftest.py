@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from tests.deploy.hosts import CannotBoot, Host, cannot_boot
-from tests.deploy.sealed import Sealed, cannot_seal
-from tests.deploy.switch import Switch
+from tests.deploy.sandbox import Sealed, cannot_seal
+from tests.deploy.virtual_network import Switch
 
 Seal = Callable[..., Sealed]
 Boot = Callable[..., dict[str, Host]]

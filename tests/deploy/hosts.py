@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from importlib.metadata import distribution
 from pathlib import Path
 
-from tests.deploy.sealed import WITH_US, cannot_seal
+from tests.deploy.sandbox import WITH_US, cannot_seal
 from tests.deploy.supervisor import Supervisor
 from tests.patience import PATIENCE_S, looks
 from tests.tidy import ROOT

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.deploy.manifests import Object, Pod, one
-from tests.deploy.sealed import ROOT_ACCOUNT, Account, Entry, Place, Sealed, wait_until
-from tests.deploy.switch import Switch
+from tests.deploy.sandbox import ROOT_ACCOUNT, Account, Entry, Place, Sealed, wait_until
+from tests.deploy.virtual_network import Switch
 from tests.patience import PATIENCE_S
 
 ENTRYPOINT = ("/opt/dnslb/bin/dnslb",)

@@ -19,8 +19,8 @@ from tests.deploy.cluster import AGAIN
 from tests.deploy.conftest import Seal
 from tests.deploy.guides import Reply, Shell, are_voters, section
 from tests.deploy.hosts import wait
-from tests.deploy.sealed import Account, Entry, Place, Sealed, wait_until
-from tests.deploy.switch import Switch
+from tests.deploy.sandbox import Account, Entry, Place, Sealed, wait_until
+from tests.deploy.virtual_network import Switch
 from tests.patience import PATIENCE_S, looks
 from tests.tidy import ROOT
 

@@ -16,8 +16,8 @@ from tests.deploy.hosts import Host, blocks_of, wait
 from tests.doubles.hosted.api import SECRET, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.route53_moto import KEY_ID, MotoRoute53
-from tests.system.grounds import ZONE, BindGround, StartNamed, named
 from tests.system.network import Place
+from tests.system.provider_setups import ZONE, BindGround, StartNamed, named
 from tests.tidy import ROOT
 
 __all__ = ["named"]

@@ -24,10 +24,10 @@ from tests.deploy.cluster import Cluster
 from tests.deploy.conftest import Seal
 from tests.deploy.guides import Shell, headings, section
 from tests.deploy.pods import Running
-from tests.deploy.sealed import Account, Entry
-from tests.deploy.switch import GATEWAY, Switch
-from tests.system.grounds import ZONE, BindGround, StartNamed, named
+from tests.deploy.sandbox import Account, Entry
+from tests.deploy.virtual_network import GATEWAY, Switch
 from tests.system.kube_namespace import Namespace
+from tests.system.provider_setups import ZONE, BindGround, StartNamed, named
 from tests.tidy import ROOT
 
 __all__ = ["named"]

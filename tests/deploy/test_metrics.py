@@ -19,7 +19,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.notify.incidents import CALM_S, WARNING_S
 from dnslbctl.cli import COMMANDS
 from tests.patience import PATIENCE_S
-from tests.system.stage import Stage
+from tests.system.harness import Stage
 from tests.tidy import ROOT
 
 PROMETHEUS = ROOT / "docs/deploy/prometheus"

@@ -17,9 +17,9 @@ import pytest
 from tests.deploy.conftest import Boot
 from tests.deploy.guides import Reply, Shell, are_voters, section
 from tests.deploy.hosts import Host, blocks_of, wait
-from tests.deploy.switch import Switch
-from tests.system.grounds import ZONE, BindGround, StartNamed, named
-from tests.system.stage import Endpoint
+from tests.deploy.virtual_network import Switch
+from tests.system.harness import Endpoint
+from tests.system.provider_setups import ZONE, BindGround, StartNamed, named
 from tests.tidy import ROOT
 
 __all__ = ["named"]

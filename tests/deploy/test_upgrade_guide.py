@@ -13,8 +13,8 @@ from tests.deploy.conftest import Boot
 from tests.deploy.guides import section
 from tests.deploy.hosts import blocks_of
 from tests.patience import looks
-from tests.system.grounds import ZONE, BindGround, StartNamed, named
 from tests.system.network import Place
+from tests.system.provider_setups import ZONE, BindGround, StartNamed, named
 from tests.tidy import ROOT
 
 __all__ = ["named"]

@@ -31,7 +31,7 @@ from dnslb.net.system.sdnotify import SystemdNotifier
 from dnslb.net.system.subprocesses import SubprocessResult
 from dnslb.sources.prober.prober import Prober
 from tests.doubles.hosted.api import SECRET
-from tests.generated import config_files, edges, hosted
+from tests.generated import config_files, hosted, io_doubles
 from tests.generated.name_servers import (
     NameServer,
     Primary,
@@ -74,7 +74,7 @@ class Simulation(trio.abc.HostnameResolver):
         self.on_write: Callable[[str, set[str], set[str]], None] = lambda *_: None
         self.nursery: trio.Nursery
         self.network = Network()
-        self.kubernetes = edges.KubernetesApi(world)
+        self.kubernetes = io_doubles.KubernetesApi(world)
         self._zones = initial_zones(self.scenario)
         self._zone_of = {name.fqdn: self._zones[name.zone] for name in self.scenario.names}
         self._hosts = Zone(HOSTS_ZONE)
@@ -192,7 +192,7 @@ class Simulation(trio.abc.HostnameResolver):
         if self.world.faults.effect("", zone, writes=True):
             return SubprocessResult(1, "rndc: connect failed")
         # trio.Path would read in a real thread, so an older file could be loaded after a newer one.
-        self._zones[zone].load(await edges.run_without_thread(Path(path).read_text))
+        self._zones[zone].load(await io_doubles.run_without_thread(Path(path).read_text))
         return SubprocessResult(0, "")
 
     # ------------------------------------------------------------------------------------ members
@@ -268,7 +268,7 @@ class Simulation(trio.abc.HostnameResolver):
 def _replaced_edges(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
     """Replace everything through which dnslb touches real time, threads, processes or sockets."""
     source = random.Random(simulation.scenario.seed)
-    checks = partial(edges.Checks, simulation.world)
+    checks = partial(io_doubles.Checks, simulation.world)
     replacements = {
         "time.time": lambda: WALL_AT_START + clock.current_time(),
         "random.SystemRandom": lambda: random.Random(source.random()),
@@ -276,9 +276,9 @@ def _replaced_edges(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[N
         "secrets.token_hex": lambda size: source.randbytes(size).hex(),
         "trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING": True,
         "trio._core._run._r": random.Random(source.random()),
-        "trio.to_thread.run_sync": edges.run_without_thread,
+        "trio.to_thread.run_sync": io_doubles.run_without_thread,
         "dnslb.net.system.file_io_timeouts.threading": SimpleNamespace(
-            Thread=edges.ImmediateThread
+            Thread=io_doubles.ImmediateThread
         ),
         "dnslb.net.clock.StallDetector.run": staticmethod(trio.sleep_forever),
         "dnslb.daemon.listeners.open_tcp": simulation.open_tcp,
@@ -292,7 +292,7 @@ def _replaced_edges(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[N
         "dnslb.providers.zonefile.reload.run_command": simulation.run_reload_command,
         "dnslb.providers.zonefile.checkzone._find_program": lambda program: None,
         "dnslb.sources.prober.prober.Prober": partial(
-            Prober, open_checks=checks, trust=edges.NoCertificates(), concurrency=512
+            Prober, open_checks=checks, trust=io_doubles.NoCertificates(), concurrency=512
         ),
     }
     random.seed(source.random())
@@ -318,7 +318,7 @@ class _LogHandler(logging.Handler):
 
 def run(scenario: Scenario, log: Log | None = None) -> None:
     """Run a scenario. Raises `Violation`, or whatever ended a member."""
-    clock = edges.JumpingClock()
+    clock = io_doubles.JumpingClock()
     world = World(scenario, clock.current_time)
 
     def timed_log(line: str) -> None:

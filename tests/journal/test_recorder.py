@@ -20,7 +20,7 @@ from dnslb.model.views.status import LogEntry
 from dnslb.net.clock import Clock
 from tests.decide.world import balancer, settings
 from tests.patience import PATIENCE_S
-from tests.providers.board import Board
+from tests.providers.alert_recorder import Board
 
 
 async def wait_for(what) -> None:

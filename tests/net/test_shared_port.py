@@ -20,8 +20,8 @@ from dnslb.net.shared_port import PortLimits, SharedPort
 from dnslb.net.tls import TlsFiles, client_context, describe_handshake_error, server_context
 from tests.net.certificates import Authority
 from tests.net.handshake import HOST
+from tests.net.raw_clients import GET_CLOSE, House, MemoryStream, read_all
 from tests.net.test_tls import PAST
-from tests.net.visitors import GET_CLOSE, House, MemoryStream, read_all
 
 FEW = PortLimits(handshake_s=5, first_byte_s=7, undecided_max=4, undecided_per_peer_max=2)
 ONE = PeerIdentity(address=("192.0.2.1", 1))

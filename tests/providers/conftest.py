@@ -11,7 +11,7 @@ import trio
 
 from tests.doubles.autodns.server import AutoDns
 from tests.doubles.autodns.zones import record
-from tests.providers.autodns_stage import (
+from tests.providers.autodns.harness import (
     TOKEN,
     ZONE,
     Stage,

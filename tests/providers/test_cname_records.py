@@ -17,8 +17,8 @@ from tests.conformance.test_provider_powerdns import PowerDnsBench
 from tests.conformance.test_provider_rfc2136 import BindBench
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.hosted.hetzner import Hetzner
-from tests.providers.hosted_stage import Host, host
-from tests.providers.rfc2136_stage import provider_on
+from tests.providers.bind.harness import provider_on
+from tests.providers.octodns.hosted_harness import Host, host
 from tests.system.named import CNAME_POLICY, NamedZone, StartNamed, named
 from tests.system.pdns import start_pdns
 

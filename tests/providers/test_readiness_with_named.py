@@ -20,8 +20,8 @@ from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.net.clock import Clock
 from tests.patience import PATIENCE_S
-from tests.providers.board import Board
-from tests.providers.rfc2136_stage import TOKEN, WWW, ZONE, ShiftedClock, fence_of, provider_on
+from tests.providers.alert_recorder import Board
+from tests.providers.bind.harness import TOKEN, WWW, ZONE, ShiftedClock, fence_of, provider_on
 from tests.system.named import POLICY, Named, NamedZone, StartNamed
 
 NAMES = frozenset({WWW})

@@ -27,7 +27,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import Settings
-from tests.decide.visitors import REFUSED, report, visited
+from tests.decide.auto_check_servers import REFUSED, report, visited
 from tests.decide.world import World, balancer, endpoint, settings
 from tests.doubles.operations import ALONE, INFO
 

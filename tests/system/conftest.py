@@ -4,11 +4,11 @@ import pytest
 
 from tests.system import daemons
 from tests.system.etcd import etcd
-from tests.system.grounds import ground, unhurried
-from tests.system.kubernetes_stage import make_fleet
+from tests.system.kubernetes_harness import make_fleet
 from tests.system.named import named
 from tests.system.network import network
-from tests.system.raft_stage import make_cluster
+from tests.system.provider_setups import ground, unhurried
+from tests.system.raft_harness import make_cluster
 from tests.system.small_disk import small_disk
 
 __all__ = [

@@ -19,8 +19,8 @@ import dns.rdatatype
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import marker_name
 from dnslb.providers.common import marker
+from tests.system.harness import Endpoint
 from tests.system.named import Named
-from tests.system.stage import Endpoint
 
 PAUSE_S = 0.03
 ANSWER_S_MAX = 10.0

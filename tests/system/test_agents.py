@@ -10,8 +10,8 @@ import pytest
 from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S
 from tests.system.daemons import Process
+from tests.system.harness import Stage
 from tests.system.ports import free_port
-from tests.system.stage import Stage
 
 
 class Fleet:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from dnslb import __version__
-from tests.system.stage import Stage
+from tests.system.harness import Stage
 
 
 def test_total_outage_is_logged_as_an_error_until_it_resolves(tmp_path: Path) -> None:

@@ -20,8 +20,8 @@ import pytest
 
 from tests.doubles.autodns.server import HTML, LIMIT, PASSWORD, SESSION, USER, Fault
 from tests.patience import PATIENCE_S
-from tests.system.grounds import AutoDnsGround
-from tests.system.stage import Stage
+from tests.system.harness import Stage
+from tests.system.provider_setups import AutoDnsGround
 
 WWW = "www.example.org"
 NEW_PASSWORD = "ein neues / geheimes"

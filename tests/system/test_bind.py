@@ -19,10 +19,10 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslbctl.client import Client
 from tests.patience import PATIENCE_S
-from tests.system.grounds import BindGround
+from tests.system.harness import Stage
 from tests.system.holding_proxy import HoldingProxy
 from tests.system.named import HOST, KEY, Named, NamedZone, StartNamed, key_statement
-from tests.system.stage import Stage
+from tests.system.provider_setups import BindGround
 
 WWW = "www.example.org"
 RIVAL = marker.format_marker(FencingToken("tests", 10**12, 1, "rival"))

@@ -19,9 +19,9 @@ from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import RRset
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
-from tests.system import stage
-from tests.system.grounds import ZONE, AutoDnsGround, BindGround, Ground
+from tests.system import harness
 from tests.system.named import POLICY, StartNamed
+from tests.system.provider_setups import ZONE, AutoDnsGround, BindGround, Ground
 
 pytestmark = pytest.mark.usefixtures("unhurried")
 Captured = pytest.CaptureFixture[str]
@@ -382,7 +382,7 @@ def test_ineffective_fencing_is_an_error(check: Check, monkeypatch: pytest.Monke
 
 def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: Captured) -> None:
     zone = tmp_path / f"{ZONE}.zone"
-    zone.write_text(stage.ZONE)
+    zone.write_text(harness.ZONE)
     config = tmp_path / "dnslb.toml"
     config.write_text(
         f'election = "singleton"\nprovider = "file"\nfile-dir = "{tmp_path}"\n'

@@ -10,7 +10,7 @@ import pytest
 
 from tests.doubles.hosted.api import SECRET, ZONE
 from tests.doubles.hosted.cloudflare import Cloudflare
-from tests.system.raft_stage import Cluster
+from tests.system.raft_harness import Cluster
 
 WWW, ONE, TWO = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
 FIELDS = ("ttl", "proxied", "comment", "tags", "settings")

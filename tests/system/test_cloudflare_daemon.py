@@ -10,7 +10,7 @@ import pytest
 from tests.doubles.hosted.api import SECRET, ZONE
 from tests.doubles.hosted.cloudflare import ZONE_ID, Cloudflare
 from tests.system import daemons
-from tests.system.stage import Stage
+from tests.system.harness import Stage
 
 WWW, ONE, TWO = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
 FIELDS = ("ttl", "proxied", "comment", "tags")

@@ -27,13 +27,13 @@ import pytest
 
 from tests.patience import PATIENCE_S, looks
 from tests.system import daemons
+from tests.system.harness import CLI, Endpoint, Stage
 from tests.system.knot import Knot, StartKnot, knot
 from tests.system.named import CNAME_POLICY, KEY, NamedZone, StartNamed, key_statement, named
 from tests.system.network import MakeNetwork, Place, network
 from tests.system.pdns import KEY as API_KEY, rrset, start_pdns
 from tests.system.ports import HOST, free_port
 from tests.system.service_servers import program
-from tests.system.stage import CLI, Endpoint, Stage
 from tests.system.unbound import validating_unbound
 
 __all__ = ["knot", "named", "network"]

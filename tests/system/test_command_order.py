@@ -18,7 +18,7 @@ from dnslbctl.client import Client, Failed, Refused
 from dnslbctl.connection.issued_command import IssuedCommand
 from tests.patience import PATIENCE_S
 from tests.system.command_history import Call, Outcome, violations
-from tests.system.raft_stage import Cluster
+from tests.system.raft_harness import Cluster
 
 MakeCluster = Callable[..., Cluster]
 WWW, SPARE = "www.example.org", "spare.example.org"

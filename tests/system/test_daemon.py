@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.system import daemons
-from tests.system.stage import ZONE, Stage
+from tests.system.harness import ZONE, Stage
 
 
 @pytest.fixture

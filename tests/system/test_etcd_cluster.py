@@ -7,7 +7,7 @@ import trio
 
 from dnslb.sources.etcd import client
 from tests.system.etcd import StartEtcd, Store
-from tests.system.etcd_stage import A, B, bench, quick
+from tests.system.etcd_harness import A, B, bench, quick
 from tests.system.ports import free_port
 
 __all__ = ["quick"]

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.etcd import Etcd, StartEtcd, Store, stored
-from tests.system.stage import Stage
+from tests.system.harness import Stage
 
 AGENTS = ("ams", "fra", "waw")
 # Which API is spoken makes no difference to a daemon; that both are alike is tried at the source.

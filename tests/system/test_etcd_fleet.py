@@ -22,8 +22,8 @@ from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S
 from tests.system.daemons import Process
 from tests.system.etcd import Etcd, StartEtcd
+from tests.system.harness import Stage
 from tests.system.ports import free_port
-from tests.system.stage import Stage
 
 
 class StoringHealthd(GoHealthd):

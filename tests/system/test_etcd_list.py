@@ -13,7 +13,7 @@ from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
 from tests.doubles.pki import Authority
 from tests.system.etcd import Etcd, StartEtcd, Store
-from tests.system.etcd_stage import AGENTS, LIST, A, B, Bench, bench, listing, quick
+from tests.system.etcd_harness import AGENTS, LIST, A, B, Bench, bench, listing, quick
 
 __all__ = ["quick"]
 pytestmark = pytest.mark.usefixtures("quick")

@@ -12,7 +12,7 @@ from dnslb.sources.etcd import client
 from tests.patience import PATIENCE_S
 from tests.reasons import texts
 from tests.system.etcd import StartEtcd, Store, stored_list
-from tests.system.etcd_stage import LIST, A, B, bench, listing, quick
+from tests.system.etcd_harness import LIST, A, B, bench, listing, quick
 
 __all__ = ["quick"]
 

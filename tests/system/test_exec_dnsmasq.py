@@ -16,8 +16,8 @@ import pytest
 from dnslb.cli.init.zone_location import load_provider_config
 from dnslb.config.provider_sections import ExecConfig
 from tests.system import daemons
+from tests.system.harness import Stage
 from tests.system.ports import HOST, free_port
-from tests.system.stage import Stage
 
 HOSTS = Path(__file__).parents[2] / "docs/deploy/exec/hosts"
 

@@ -13,9 +13,9 @@ import pytest
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system import daemons
-from tests.system.grounds import ZONE, BindGround
+from tests.system.harness import Stage
 from tests.system.named import StartNamed
-from tests.system.stage import Stage
+from tests.system.provider_setups import ZONE, BindGround
 
 WWW = f"www.{ZONE}"
 BOTH = {"192.0.2.1", "192.0.2.2"}

@@ -25,10 +25,10 @@ from dnslbctl.client import Client
 from dnslbctl.connection.session import READ_TIMEOUT_S
 from dnslbctl.pages.headline import headline
 from tests.patience import PATIENCE_S, looks
-from tests.system.grounds import ZONE, BindGround
+from tests.system.harness import CLI, Stage
 from tests.system.named import StartNamed
 from tests.system.network import HERE, MakeNetwork, Place
-from tests.system.stage import CLI, Stage
+from tests.system.provider_setups import ZONE, BindGround
 from tests.tidy import ROOT
 
 BIND = "docs/providers/bind.md"

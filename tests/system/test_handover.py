@@ -3,9 +3,9 @@ the one member that still has it. `tests/sim/test_handover.py` covers the timing
 
 from contextlib import closing
 
-from tests.system.grounds import ZONE, BindGround
 from tests.system.holding_proxy import HOST, HoldingProxy
-from tests.system.raft_stage import Cluster
+from tests.system.provider_setups import ZONE, BindGround
+from tests.system.raft_harness import Cluster
 
 WWW = f"www.{ZONE}"
 FIRST, SECOND = "192.0.2.1", "192.0.2.2"

@@ -17,9 +17,9 @@ import pytest
 
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.patience import PATIENCE_S, looks
+from tests.system.harness import CLI
 from tests.system.named import KEY, key_statement
 from tests.system.network import MakeNetwork, Place
-from tests.system.stage import CLI
 from tests.system.web_servers import WebServers
 
 ZONE = """$TTL 60

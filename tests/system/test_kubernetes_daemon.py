@@ -12,11 +12,11 @@ from pathlib import Path
 
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
-from tests.system.grounds import ZONE, BindGround
-from tests.system.kubernetes_stage import DEADLINE_S, Fleet
+from tests.system.harness import metric
+from tests.system.kubernetes_harness import DEADLINE_S, Fleet
 from tests.system.named import StartNamed
+from tests.system.provider_setups import ZONE, BindGround
 from tests.system.raft_observer import Observer
-from tests.system.stage import metric
 
 WWW = f"www.{ZONE}"
 LEFT_EPOCH = 4_102_444_800

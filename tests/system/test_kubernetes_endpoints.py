@@ -12,10 +12,10 @@ import pytest
 from dnslb.cli.main import run as main_run
 from dnslb.net.kubernetes import session
 from tests.system.daemons import run
+from tests.system.harness import Stage
 from tests.system.kube_apiserver import KubeApiServer
 from tests.system.kube_namespace import Namespace, shipped_rules
 from tests.system.kube_objects import Nodes
-from tests.system.stage import Stage
 
 WWW = "www.example.org"
 

@@ -17,10 +17,10 @@ from typing import Any
 import pytest
 
 from dnslb.election.kubernetes.configmap_codec import STATE
-from tests.system.grounds import ZONE, BindGround
 from tests.system.kube_namespace import Namespace
-from tests.system.kubernetes_stage import LEASE_S, Fleet
+from tests.system.kubernetes_harness import LEASE_S, Fleet
 from tests.system.named import StartNamed
+from tests.system.provider_setups import ZONE, BindGround
 
 WWW = f"www.{ZONE}"
 FIRST, SECOND = "192.0.2.1", "192.0.2.2"

@@ -11,7 +11,7 @@ import pytest
 
 from tests.system.kube_namespace import Namespace
 from tests.system.kube_objects import Nodes
-from tests.system.raft_stage import Cluster
+from tests.system.raft_harness import Cluster
 
 WWW = "www.example.org"
 ZONE = "$ORIGIN example.org.\n$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns.example.\n"

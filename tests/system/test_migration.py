@@ -26,7 +26,7 @@ from tests.patience import PATIENCE_S, looks
 from tests.system import daemons
 from tests.system.daemons import Process
 from tests.system.etcd import Etcd, StartEtcd, stored
-from tests.system.grounds import ZONE, AutoDnsGround
+from tests.system.provider_setups import ZONE, AutoDnsGround
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs" / "migrating-from-go.md"
 AGENTS = ("ams-1", "fra-1", "waw-1")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.stage import Stage
+from tests.system.harness import Stage
 
 
 @pytest.fixture

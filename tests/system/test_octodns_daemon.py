@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.system.harness import Stage
 from tests.system.named import KEY, NamedZone, StartNamed
-from tests.system.stage import Stage
 
 FOREIGN = {
     "": [{"type": "NS", "values": ["ns1.example.net.", "ns2.example.net."]}],

@@ -14,10 +14,10 @@ import pytest
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system import daemons
-from tests.system.grounds import ZONE, AutoDnsGround, BindGround, Ground
+from tests.system.harness import Stage
 from tests.system.named import StartNamed
-from tests.system.raft_stage import Cluster
-from tests.system.stage import Stage
+from tests.system.provider_setups import ZONE, AutoDnsGround, BindGround, Ground
+from tests.system.raft_harness import Cluster
 
 WWW = f"www.{ZONE}"
 OURS = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.system import daemons
+from tests.system.harness import Stage
 from tests.system.pdns import KEY, Pdns, pdns, pdns_server, rrset
-from tests.system.stage import Stage
 
 __all__ = ["pdns", "pdns_server"]
 ZONE, WWW = "example.org", ("www.example.org", "A")

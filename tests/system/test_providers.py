@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.system.daemons import run
+from tests.system.harness import Stage
 from tests.system.named import KEY, NamedZone, StartNamed, key_statement, named
-from tests.system.stage import Stage
 
 __all__ = ["named"]
 DB = "db.corp.example"

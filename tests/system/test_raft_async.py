@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable
 
 from tests.patience import looks
-from tests.system.raft_stage import Cluster
+from tests.system.raft_harness import Cluster
 
 UNKNOWN = "A token is valid only on the member that issued it"
 

@@ -16,11 +16,11 @@ import pytest
 
 from dnslbctl.client import Failed
 from tests.patience import PATIENCE_S
-from tests.system.grounds import ZONE, BindGround
 from tests.system.holding_proxy import HoldingProxy
 from tests.system.named import StartNamed
+from tests.system.provider_setups import ZONE, BindGround
+from tests.system.raft_harness import Cluster
 from tests.system.raft_observer import Observer
-from tests.system.raft_stage import Cluster
 
 WWW = f"www.{ZONE}"
 ENDPOINTS = 4

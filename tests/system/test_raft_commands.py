@@ -7,8 +7,8 @@ import re
 from collections.abc import Callable
 
 from dnslb.election.raft.consensus.lease import LEASE_S_MAX
-from tests.system.raft_stage import Cluster
-from tests.system.stage import metric
+from tests.system.harness import metric
+from tests.system.raft_harness import Cluster
 
 MakeCluster = Callable[..., Cluster]
 

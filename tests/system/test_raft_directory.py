@@ -6,7 +6,7 @@ import shutil
 import signal
 from pathlib import Path
 
-from tests.system.raft_stage import Cluster
+from tests.system.raft_harness import Cluster
 
 
 def test_pause_survives_removed_directories_and_snapshots_are_checked(tmp_path: Path) -> None:

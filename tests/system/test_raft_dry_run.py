@@ -6,9 +6,9 @@ import signal
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.system.grounds import BindGround
 from tests.system.named import StartNamed
-from tests.system.raft_stage import Cluster
+from tests.system.provider_setups import BindGround
+from tests.system.raft_harness import Cluster
 from tests.system.test_raft_takeover import Scene
 
 

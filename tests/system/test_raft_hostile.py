@@ -19,7 +19,7 @@ import pytest
 from dnslb.election.raft.network.handshake import MAGIC, Hello, frame, greeting_frame
 from dnslbctl.client import Failed
 from tests.patience import PATIENCE_S, looks
-from tests.system.raft_stage import Cluster
+from tests.system.raft_harness import Cluster
 
 MakeCluster = Callable[..., Cluster]
 FLOOD = 4 * 1024 * 1024

@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.system.grounds import BindGround
 from tests.system.named import StartNamed
-from tests.system.raft_stage import Cluster
+from tests.system.provider_setups import BindGround
+from tests.system.raft_harness import Cluster
 
 RUN_S = 3600.0
 CHANGES_A_SECOND = 4

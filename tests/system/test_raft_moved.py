@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from tests.system.ports import free_port
-from tests.system.raft_stage import Cluster
+from tests.system.raft_harness import Cluster
 
 KIND = "raft-address"
 

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed
 from tests.system.network import MakeNetwork, both_ways
+from tests.system.provider_setups import ZONE, BindGround
+from tests.system.raft_harness import Cluster
 from tests.system.raft_observer import Observer
-from tests.system.raft_stage import Cluster
 from tests.system.test_raft_tls import make_pki
 
 WWW = f"www.{ZONE}"

@@ -16,9 +16,9 @@ from dnslb.election.singleton import STATE_NAME
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system import daemons
-from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed
-from tests.system.raft_stage import Cluster
+from tests.system.provider_setups import ZONE, BindGround
+from tests.system.raft_harness import Cluster
 
 WWW = f"www.{ZONE}"
 AHEAD = 4_102_444_800

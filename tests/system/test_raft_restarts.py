@@ -8,9 +8,9 @@ from pathlib import Path
 
 from dnslbctl.client import Failed, Refused
 from tests.patience import PATIENCE_S
-from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed
-from tests.system.raft_stage import Cluster
+from tests.system.provider_setups import ZONE, BindGround
+from tests.system.raft_harness import Cluster
 from tests.system.small_disk import MakeDisk, SmallDisk
 
 MakeCluster = Callable[..., Cluster]

@@ -15,9 +15,9 @@ from typing import Any
 from dnslb.api.codec import from_time, to_time
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
-from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed
-from tests.system.raft_stage import Cluster
+from tests.system.provider_setups import ZONE, BindGround
+from tests.system.raft_harness import Cluster
 
 WWW = f"www.{ZONE}"
 

@@ -22,8 +22,8 @@ from dnslb.net.clock import wall_s
 from dnslbctl.client import Failed
 from tests.patience import PATIENCE_S
 from tests.system import daemons
-from tests.system.raft_siege import CONNECTIONS, besieged
-from tests.system.raft_stage import Cluster
+from tests.system.idle_raft_clients import CONNECTIONS, besieged
+from tests.system.raft_harness import Cluster
 
 MakeCluster = Callable[..., Cluster]
 DAY_S = 86_400.0

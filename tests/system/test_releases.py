@@ -12,11 +12,11 @@ import pytest
 
 from dnslb import __version__
 from tests.patience import PATIENCE_S, looks
-from tests.system.grounds import BindGround
+from tests.system.harness import Stage
 from tests.system.named import StartNamed
-from tests.system.raft_stage import Cluster
+from tests.system.provider_setups import BindGround
+from tests.system.raft_harness import Cluster
 from tests.system.releases import COMMITS, PREVIOUS, Release, extract
-from tests.system.stage import Stage
 
 WWW = "www.example.org"
 USAGE_ERROR = 2

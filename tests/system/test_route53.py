@@ -17,8 +17,8 @@ from dnslb.net.clock import Clock
 from dnslb.verify.servers import NameServersUnknown
 from tests.doubles.hosted.api import ZONE
 from tests.doubles.route53_moto import MotoRoute53
-from tests.providers.route53_stage import MARKER, use_fake_aws_credentials
-from tests.system.stage import Stage
+from tests.providers.route53.harness import MARKER, use_fake_aws_credentials
+from tests.system.harness import Stage
 
 WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
 TOP = 'election = "singleton"\nowner-id = "tests"\n'

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.election.state_directory import StateDirectory
-from tests.system.stage import Stage
+from tests.system.harness import Stage
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.stage import ZONE, Endpoint, Stage
+from tests.system.harness import ZONE, Endpoint, Stage
 
 STORED = Path(__file__).parents[1] / "election" / "stored"
 

@@ -14,9 +14,9 @@ import dns.query
 import pytest
 
 from tests.patience import PATIENCE_S
-from tests.system.grounds import BindGround
+from tests.system.harness import Stage
 from tests.system.named import Named, NamedZone, StartNamed
-from tests.system.stage import Stage
+from tests.system.provider_setups import BindGround
 
 
 @pytest.fixture

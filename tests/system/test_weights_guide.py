@@ -21,12 +21,12 @@ from botocore.validate import validate_parameters
 
 from tests.doubles.route53_moto import MotoRoute53
 from tests.patience import PATIENCE_S, looks
-from tests.providers.route53_stage import use_fake_aws_credentials
+from tests.providers.route53.harness import use_fake_aws_credentials
 from tests.system import daemons, geoip
+from tests.system.harness import Stage
 from tests.system.named import HEAD, KEY, StartNamed, key_statement, named
 from tests.system.pdns import KEY as API_KEY, Pdns, rrset, start_pdns
 from tests.system.ports import HOST
-from tests.system.stage import Stage
 from tests.system.test_guides import blocks
 
 __all__ = ["named"]

@@ -13,8 +13,8 @@ import dns.rcode
 import pytest
 
 from tests.patience import PATIENCE_S
+from tests.system.harness import Stage
 from tests.system.named import Named, NamedZone, StartNamed
-from tests.system.stage import Stage
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import trio
 
 from dnslb.verify.dns_query import NameServer
 from tests.system.named import named
-from tests.verify.stage import Stage
+from tests.verify.harness import Stage
 
 __all__ = ["named"]
 

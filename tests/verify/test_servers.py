@@ -19,7 +19,7 @@ from dnslb.verify.servers import (
     ZoneServers,
     resolve_addresses,
 )
-from tests.verify.test_answer import response
+from tests.verify.test_response_parsing import response
 
 PRIMARY = ("10.0.0.10", 5300)
 

@@ -23,7 +23,7 @@ from dnslb.verify.dns_query import (
 )
 from dnslb.verify.servers import ServerFinder
 from tests.system.named import ADMIN, HEAD, KEY, Named, StartNamed
-from tests.verify.hostile import Hostile, good
+from tests.verify.scripted_server import Hostile, good
 from tests.verify.test_named import Watching
 
 ZONE, WWW = "example.org", "www.example.org"

@@ -16,9 +16,9 @@ from typing import get_args
 
 import trio
 
-from tests.doubles.kubernetes_api.place import Place
+from tests.doubles.kubernetes_api.calls_and_faults import Framing
+from tests.doubles.kubernetes_api.config_files import Place
 from tests.doubles.kubernetes_api.server import KubernetesApi
-from tests.doubles.kubernetes_api.terms import Framing
 
 
 async def _serve(directory: Path, port: int, framing: Framing, names: list[str]) -> None:

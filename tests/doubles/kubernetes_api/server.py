@@ -23,9 +23,9 @@ from urllib.parse import parse_qs, urlsplit
 import h11
 import trio
 
+from tests.doubles.kubernetes_api.calls_and_faults import Fault, Framing, Seen
 from tests.doubles.kubernetes_api.kinds import RESOURCES, Document, Refused, Resource
 from tests.doubles.kubernetes_api.objects import Objects, read_body
-from tests.doubles.kubernetes_api.terms import Fault, Framing, Seen
 
 _PATHS = (
     re.compile(r"/apis/coordination\.k8s\.io/v1/namespaces/([^/]+)/(leases)(?:/([^/]+))?"),

@@ -12,7 +12,7 @@ import trio
 
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.net.kubernetes.session import connector
-from tests.doubles.kubernetes_api.place import NAMESPACE, Place
+from tests.doubles.kubernetes_api.config_files import NAMESPACE, Place
 from tests.doubles.kubernetes_api.server import KubernetesApi
 from tests.patience import PATIENCE_S
 

@@ -17,8 +17,8 @@ from dnslb.election.raft.consensus.log import RaftLog, RaftServer, RaftStorage
 from dnslb.election.raft.node import RaftNode
 from dnslb.errors import StoreError
 from dnslb.net.clock import FakeClock
+from tests.election.raft.member_harness import Lines
 from tests.election.raft.memory_store import MemoryStore
-from tests.election.raft.stage import Lines
 
 
 @dataclass(eq=False)

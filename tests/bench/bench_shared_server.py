@@ -1,0 +1,243 @@
+"""One server that many zones share: a restart, its death and its return, with a whole process.
+
+Run: ``python tests/bench/bench_shared_server.py [file|bind] [ZONES]``. Reported, not asserted.
+Goals: the address is out of 1,000 zones within 3 s with BIND and 5 s with zone files, out of 10,000
+within 30 s; a restart that has nothing to write costs at most 3 s of CPU for 1,000 zones.
+
+The baseline of the same run: the same records changed by a bare loop, without any daemon.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from dnslb.net.dns.wire import query
+from tests.system.harness import CLI, Endpoint
+from tests.system.named import HOST, KEY, Named, NamedZone, key_statement
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+
+SHARED = "192.0.2.1"
+TICKS = os.sysconf("SC_CLK_TCK")
+
+
+def own(i: int) -> str:
+    return f"198.18.{i // 250}.{i % 250 + 1}"
+
+
+class Files:
+    """Zone files without a name server: what the file says counts."""
+
+    def __init__(self, directory: Path, zones: int) -> None:
+        self.directory = directory / "zones"
+        self.directory.mkdir()
+        self.paths = [self.directory / f"z{i}.example.zone" for i in range(zones)]
+        for i, path in enumerate(self.paths):
+            path.write_text(
+                "$TTL 300\n@ IN SOA ns hostmaster ( 1 3600 600 86400 300 )\n  IN NS ns\n"
+                f"ns IN A 127.0.0.1\nwww 60 IN A {own(i)}\nwww 60 IN A {SHARED}\n"
+            )
+        self.settings = f'provider = "file"\nfile-dir = "{self.directory}"\n'
+
+    def has_shared(self, i: int) -> bool:
+        """Whether the shared address stands in zone ``i``."""
+        return SHARED.encode() + b"\n" in self.paths[i].read_bytes()
+
+    def bare(self) -> float:
+        """Seconds for replacing each file durably, as `dnslb` has to."""
+        began = time.perf_counter()
+        for path in self.paths:
+            beside = path.with_name(f".{path.name}.new")
+            with beside.open("wb") as file:
+                file.write(path.read_bytes())
+                file.flush()
+                os.fsync(file.fileno())
+            beside.rename(path)
+            directory = os.open(self.directory, os.O_RDONLY)
+            os.fsync(directory)
+            os.close(directory)
+        return time.perf_counter() - began
+
+    def close(self) -> None:
+        pass
+
+
+class Bind:
+    """A real BIND, asked by UDP."""
+
+    def __init__(self, directory: Path, zones: int) -> None:
+        self.names = [f"z{i}.example" for i in range(zones)]
+        made = [
+            NamedZone(name, f"www 60 A {own(i)}\nwww 60 A {SHARED}\n")
+            for i, name in enumerate(self.names)
+        ]
+        self.server = Named(directory / "named", *made)
+        self.asker = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self.asker.connect((HOST, self.server.port))
+        self.asker.settimeout(5)
+        (directory / "tsig.key").write_text(key_statement(KEY))
+        self.settings = (
+            f'provider = "bind"\nowner-id = "bench"\nbind-server = "{HOST}:{self.server.port}"\n'
+            f'bind-key-file = "{directory / "tsig.key"}"\n'
+            f'verify-servers = "{HOST}:{self.server.port}"\n'
+        )
+
+    def has_shared(self, i: int) -> bool:
+        self.asker.send(query(f"www.{self.names[i]}", "A", 7))
+        return socket.inet_aton(SHARED) in self.asker.recv(512)
+
+    def bare(self, at_once: int = 1) -> float:
+        """Seconds for one update per zone over so many kept connections, each with one under
+        way."""
+        import dns.message
+        import dns.update
+
+        from tests.system.named import ADMIN, dns_key
+
+        messages = []
+        for name in self.names:
+            update = dns.update.UpdateMessage(name, keyring=dns_key(ADMIN))
+            update.replace("bare", 60, "A", f"192.0.2.{at_once}")
+            wire = update.to_wire()
+            messages.append(len(wire).to_bytes(2, "big") + wire)
+        with contextlib.ExitStack() as stack:
+            links = [
+                stack.enter_context(socket.create_connection((HOST, self.server.port)))
+                for _ in range(at_once)
+            ]
+            files = [stack.enter_context(link.makefile("rb")) for link in links]
+            began = time.perf_counter()
+            for at in range(0, len(messages), at_once):
+                part = messages[at : at + at_once]
+                for link, message in zip(links, part, strict=False):
+                    link.sendall(message)
+                for file in files[: len(part)]:
+                    file.read(int.from_bytes(file.read(2), "big"))
+            return time.perf_counter() - began
+
+    def close(self) -> None:
+        self.asker.close()
+        self.server.stop()
+
+
+class Daemon:
+    def __init__(self, directory: Path, settings: str, names: str) -> None:
+        (directory / "state").mkdir()
+        self.directory = directory
+        # Cache bytecode, as an installation does.
+        self.environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(directory / "compiled")}
+        self.environment.pop("PYTHONDONTWRITEBYTECODE", None)
+        self.process: subprocess.Popen[bytes] | None = None
+        (directory / "dnslb.toml").write_text(
+            f'election = "singleton"\ninstance-identifier = "b"\n{settings}port = 0\n'
+            f'state-dir = "{directory / "state"}"\ncontrol-socket = "{directory / "s.sock"}"\n'
+            f'guard = {{ max-withdraw-total = "100%" }}\n[lb]\n{names}\n'
+        )
+
+    def start(self) -> float:
+        """Seconds until it is ready."""
+        began = time.perf_counter()
+        with (self.directory / "log").open("wb") as log:
+            command = [*CLI, "-cfg", str(self.directory / "dnslb.toml")]
+            self.process = subprocess.Popen(command, stderr=log, env=self.environment)
+        while b"ready: " not in (self.directory / "log").read_bytes():
+            assert self.process.poll() is None, (self.directory / "log").read_text()[-2000:]
+            time.sleep(0.01)
+        return time.perf_counter() - began
+
+    def cpu_s(self) -> float:
+        assert self.process is not None
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / TICKS
+
+    def rest(self, patience_s: float = 600) -> tuple[float, float]:
+        """Waits until it is idle; seconds, and CPU seconds since its start."""
+        began = time.perf_counter()
+        while time.perf_counter() < began + patience_s:
+            before = self.cpu_s()
+            time.sleep(2)
+            if self.cpu_s() - before < 0.2:
+                break
+        return time.perf_counter() - began - 2, self.cpu_s()
+
+    def stop(self) -> None:
+        assert self.process is not None
+        self.process.terminate()
+        self.process.wait()
+
+
+def wait_until(what: Callable[[], bool], patience_s: float = 300) -> None:
+    end = time.perf_counter() + patience_s
+    while not what():
+        if time.perf_counter() > end:
+            raise TimeoutError(f"not within {patience_s:g} s")
+        time.sleep(0.02)
+
+
+def measure(kind: str, zones: int) -> None:
+    print(f"{kind}, {zones} zones")
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        ground = Files(directory, zones) if kind == "file" else Bind(directory, zones)
+        endpoint = Endpoint()
+        names = "\n".join(
+            f'"www.z{i}.example" = ["none://{own(i)}:80", '
+            f'{{ monitor = "tcp://127.0.0.1:{endpoint.port}", address = "{SHARED}" }}]'
+            for i in range(zones)
+        )
+        daemon = Daemon(directory, ground.settings, names)
+        try:
+            print(f"  baseline: a bare loop over all zones   {ground.bare():6.2f} s")
+            if isinstance(ground, Bind):
+                print(f"  the same with 16 updates under way     {ground.bare(16):6.2f} s")
+            for label in ("first start", "restart"):
+                ready_s = daemon.start()
+                rest_s, cpu_s = daemon.rest()
+                print(
+                    f"  {label:11} ready {ready_s:5.2f} s, at rest {rest_s:6.2f} s later, "
+                    f"CPU {cpu_s:6.2f} s"
+                )
+                if label == "first start":
+                    daemon.stop()
+            for label, act, wanted in (
+                ("dead", endpoint.down, False),
+                ("back", endpoint.up, True),
+            ):
+                before = daemon.cpu_s()
+                act()
+                began = time.perf_counter()
+                # One zone after the other: asking for all of them again and again would take as
+                # much of the machine as what is measured.
+                for i in range(zones):
+                    wait_until(lambda i=i, wanted=wanted: ground.has_shared(i) == wanted)
+                taken = time.perf_counter() - began
+                cpu_s = daemon.cpu_s() - before
+                print(f"  {label}: in all zones after {taken:6.2f} s, CPU {cpu_s:6.2f} s")
+                daemon.rest()
+        finally:
+            if daemon.process is not None:
+                daemon.process.kill()
+                daemon.process.wait()
+            endpoint.down()
+            ground.close()
+
+
+def main() -> None:
+    kinds = [a for a in sys.argv[1:] if not a.isdigit()] or ["file", "bind"]
+    sizes = [int(a) for a in sys.argv[1:] if a.isdigit()] or [100, 1000]
+    for kind in kinds:
+        for zones in sizes:
+            measure(kind, zones)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,195 @@
+"""``dnslb check``: what it tries, and what it leaves alone.
+
+What it says of a configuration stands in approved/check-*.txt.
+"""
+
+from __future__ import annotations
+
+import json
+import socket
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+
+from dnslb.cli.check import endpoints as endpoint_trial, main
+from dnslb.sources.prober.checks.web.http import TrustStore
+from tests.system.web_servers import WebServers
+
+Captured = pytest.CaptureFixture[str]
+GOOD = """
+election = "singleton"
+instance-identifier = "one"
+agents = ["one", "two"]
+provider = "file"
+file-dir = "."
+listen = "::1"
+port = 9000
+control-socket = "/run/x.sock"
+state-dir = "/var/lib/x"
+dry-run = true
+[lb]
+"a.example" = ["http://192.0.2.1:80", "http://192.0.2.2:80"]
+"b.example" = ["http://192.0.2.1:80"]
+[guard]
+window = "2m"
+"""
+
+
+def run(argv: Sequence[str], environ: dict[str, str]) -> int:
+    """Tries no endpoint: most of their addresses are examples."""
+    return main.run([*argv, "--offline"], environ)
+
+
+@pytest.fixture
+def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.chdir(tmp_path)
+    return Path("dnslb.toml")
+
+
+def test_tutorial_example_has_no_warning(file: Path, capsys: Captured) -> None:
+    page = (Path(__file__).parents[3] / "docs/getting-started.md").read_text()
+    file.write_text(page.partition("cat > dnslb.toml <<'END'\n")[2].partition("END\n")[0])
+    Path("zones").mkdir()
+    Path("zones/example.org.zone").write_text("@ IN SOA ns hostmaster 1 3600 600 86400 300\n")
+    places = [f"-state-dir={Path.cwd()}", f"-control-socket={Path.cwd()}/sock"]
+    assert run(["-cfg", "dnslb.toml", *places], {}) == 0
+    captured = capsys.readouterr()
+    assert captured.err == ""
+    assert " (no redundancy; three agents tolerate one faulty agent)\n" in captured.out
+    assert captured.out.endswith("\n0 errors, 0 warnings\n")
+
+
+def test_configuration_file_is_accepted_as_positional_argument(
+    file: Path, capsys: Captured
+) -> None:
+    file.write_text(GOOD)
+    assert run(["dnslb.toml", "-instance-id", "two", "--json"], {}) == 0
+    assert json.loads(capsys.readouterr().out)["summary"]["instance_id"] == "two"
+    assert run(["none.toml"], {}) == 1
+    assert "error: cannot read none.toml (no such file" in capsys.readouterr().err
+
+
+def test_check_creates_no_socket_or_state_directory(file: Path, tmp_path: Path) -> None:
+    argv = ["-election=singleton", f"-control-socket={tmp_path}/s/x.sock"]
+    assert run([*argv, f"-state-dir={tmp_path}/state"], {}) == 0
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_names_that_name_servers_would_reject_are_errors(file: Path, capsys: Captured) -> None:
+    """The daemon runs with them, and leaves them out."""
+    many = ", ".join(f'"none://198.51.100.{i}:80"' for i in range(101))
+    text = GOOD.replace(
+        "[lb]\n",
+        f'[lb]\n"my_app.c.example" = ["none://192.0.2.1:80"]\n"many.c.example" = [{many}]\n',
+    )
+    file.write_text(text)
+    assert run(["-cfg", "dnslb.toml"], {}) == 1
+    told = capsys.readouterr().err
+    assert 'error: lb."my_app.c.example": my_app.c.example contains an underscore' in told
+    assert 'error: lb."many.c.example": many.c.example A would have 101 records' in told
+    # What stands in the file already is accepted by whoever serves it.
+    addresses = "".join(f"many 60 A 198.51.100.{i}\n" for i in range(101))
+    soa = "$TTL 60\n@ SOA ns host 1 60 60 60 60\n@ NS ns\nns A 192.0.2.1\nan_app A 192.0.2.1\n"
+    Path("c.example.zone").write_text(soa + addresses)
+    assert run(["-cfg", "dnslb.toml"], {}) == 0
+
+
+# ------------------------------------------------------------------------------------ endpoints
+
+
+@pytest.fixture
+def web() -> Iterator[WebServers]:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        port = probe.getsockname()[1]
+    servers = WebServers(port, ["127.0.0.1"])
+    yield servers
+    servers.close("127.0.0.1")
+
+
+def configure(file: Path, *endpoints: str, more: str = "") -> list[str]:
+    listed = ", ".join(f'"{one}"' for one in endpoints)
+    file.write_text(f'election = "singleton"\n{more}\n[lb]\n"www.example.org" = [{listed}]\n')
+    return ["-cfg", str(file), f"-control-socket={file.parent.absolute()}/x.sock"]
+
+
+def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Captured) -> None:
+    """A dead one is a warning: scripts run this during a repair, too."""
+    good, dead = f"http://127.0.0.1:{web.port}", f"tcp://127.0.0.2:{web.port}"
+    argv = configure(file, good, dead, f"exec://127.0.0.1:{web.port}/bin/false")
+    assert main.run(argv, {}) == 0
+    shown = capsys.readouterr()
+    assert "1 of 2 checks passed from this machine; 1 exec check not run" in shown.out
+    failure = f"{dead} failed its health check: connection refused"
+    assert f'warning: lb."www.example.org": {failure}' in shown.err.splitlines()
+    assert main.run([*argv, "--json"], {}) == 0
+    assert json.loads(capsys.readouterr().out)["endpoints"] == {
+        "total": 2,
+        "tried": 2,
+        "failed": [{"name": "www.example.org", "endpoint": dead, "sentence": "connection refused"}],
+    }
+
+
+def test_endpoints_are_not_probed_if_this_instance_is_not_an_agent(
+    file: Path, web: WebServers, capsys: Captured
+) -> None:
+    dead = f"tcp://127.0.0.2:{web.port}"
+    argv = configure(file, dead, more='agents = ["a", "b", "c"]\ninstance-identifier = "d"')
+    assert main.run([*argv, "--json"], {}) == 0
+    assert json.loads(capsys.readouterr().out)["endpoints"] is None
+
+
+def test_only_a_sample_of_many_endpoints_is_probed(
+    file: Path, web: WebServers, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(endpoint_trial, "ENDPOINTS_MAX", 20)
+    argv = configure(file, *(f"tcp://127.0.1.{i}:{web.port}" for i in range(1, 51)))
+    assert main.run(argv, {}) == 0
+    shown = capsys.readouterr()
+    told = "0 of 17 endpoints healthy from this machine; 33 more skipped or timed out"
+    assert f"health checks:   {told}" in shown.out.splitlines()
+    assert shown.err.count("connection refused") == main.DEAD_MAX
+    assert "warning: 7 more endpoints failed the health check" in shown.err
+
+
+def test_probe_of_an_unresponsive_endpoint_times_out(
+    file: Path, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It takes the connection, and says nothing."""
+    monkeypatch.setattr(endpoint_trial, "TRY_S_MAX", 0.2)
+    # Loading the CA certificates could use up the time limit before the check starts.
+    monkeypatch.setattr(TrustStore, "prepare", AsyncMock())
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        argv = configure(file, f"http://127.0.0.1:{port}")
+        assert main.run(argv, {}) == 0
+    shown = capsys.readouterr()
+    assert "0 of 0 endpoints healthy from this machine; 1 more" in shown.out
+    assert f"127.0.0.1:{port}" in shown.err
+    assert "the time limit of dnslb check" in shown.err
+
+
+def test_plain_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured) -> None:
+    servers = '{ address = "192.0.2.1", site = "fra" }, { address = "192.0.2.2", site = "ams" }'
+    (tmp_path / "sites.toml").write_text(f'[lb]\n"www.example.org" = [{servers}]\n')
+    flags = ["-election", "singleton", "-state-dir", str(tmp_path)]
+    run(["-cfg", str(tmp_path / "sites.toml"), *flags], {})
+    assert "ams (1 endpoint), fra (1 endpoint)" in capsys.readouterr().out
+
+
+def test_json_locates_an_error_in_a_flag_with_one_dash(capsys: Captured) -> None:
+    assert run(["--json", "--election", "singleton", "--port", "x"], {}) == 1
+    assert [error["place"] for error in json.loads(capsys.readouterr().out)["errors"]] == ["-port"]
+
+
+def test_failed_check_without_a_path_names_the_default_path(
+    file: Path, web: WebServers, capsys: Captured
+) -> None:
+    url = f"http://127.0.0.1:{web.port}"
+    argv = configure(
+        file, f"{url}/", more=f'[lb."api.example.org"]\nendpoints = ["{url}"]\nexpect = [204, 204]'
+    )
+    assert main.run(argv, {}) == 0
+    assert "HTTP 200; dnslb requested /healthz, because the URL has no" in capsys.readouterr().err

@@ -1,0 +1,76 @@
+"""What ``dnslb check`` reports for health paths."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import trio
+import trustme
+
+from dnslb.cli.check import endpoints
+from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.result import SUCCESS, CheckResult
+from tests.config.loading import Loader
+from tests.sources.prober.endpoints import answering, serving, shown
+
+SET_HOST = 'set host-header = "www.example.org"'
+Check = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
+
+
+@pytest.fixture
+def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
+    def check(table: str, failure_of: Callable[[Monitor], Reason | None]) -> list[str]:
+        async def check_once(monitor: Monitor, context: object) -> CheckResult:
+            return CheckResult(False, why) if (why := failure_of(monitor)) else SUCCESS
+
+        monkeypatch.setattr(endpoints, "check_once", check_once)
+        config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
+        return list(map(str, trio.run(endpoints.check_endpoints_once, config.loadbalancers).failed))
+
+    return check
+
+
+@pytest.mark.parametrize(
+    ("certified", "keys", "advice"),
+    [
+        ("www.example.org", "", SET_HOST),
+        ("other.example.org", "", ""),
+        ("www.example.org", 'host-header = "a.example.org"', ""),
+    ],
+)
+async def test_host_header_is_advised_only_if_the_certificate_is_for_the_published_name(
+    tmp_path: Path, certified: str, keys: str, advice: str
+) -> None:
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    serve = answering(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+    async with serving(serve, shown(authority.issue_cert(certified))) as port:
+        table = f'endpoints = ["https://127.0.0.1:{port}/health"]\nca = "{tmp_path}/ca.pem"\n{keys}'
+        config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
+        (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failed
+    assert failure.sentence.partition("; ")[2] == advice
+
+
+def test_path_is_also_advised_on_the_default_port(check: Check) -> None:
+    def failure_of(monitor: Monitor) -> Reason | None:
+        return None if monitor.host_header else Reason("certificate", "it is for another address")
+
+    (failure,) = check('endpoints = ["https://127.0.0.1/health"]', failure_of)
+    assert failure.endswith(f'as "127.0.0.1" and set path = "/health", or {SET_HOST}')
+
+
+def test_options_request_is_tried_over_the_detected_protocol(check: Check) -> None:
+    def failure_of(monitor: Monitor) -> Reason | None:
+        if monitor.protocol == "https":
+            return Reason("refused")
+        fails = is_options_check(monitor) and monitor.host == "127.0.0.2"
+        return Reason("status", status=502) if fails else None
+
+    table = 'endpoints = ["127.0.0.1", "127.0.0.2"]\noptions-path = "/api/x"'
+    assert check(table, failure_of) == [
+        f"127.0.0.2: OPTIONS /api/x: {Reason('status', status=502)}"
+    ]

@@ -1,0 +1,452 @@
+"""The search of ``dnslb init`` for a check that reaches the application, behind a real nginx."""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+import trio
+import trio.testing
+
+from dnslb.cli.init.probes import service_probe
+from dnslb.cli.init.probes.application_check import (
+    REQUESTS_MAX,
+    ApplicationCheck,
+    Failure,
+    Send,
+    find_application_check,
+)
+from dnslb.cli.init.probes.service_probe import choose_check
+from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
+from dnslb.model.balancers.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.checks.http_options import Method
+from dnslb.model.checks.monitor import HTTP_PORTS
+from dnslb.net.http.client import ClientResponse
+from dnslb.sources.prober.checks.web import http
+from tests.cli.init.probes.test_application_report import describe_application_check
+from tests.doubles.nginx import free_ports, nginx
+
+A, B = "127.0.0.1", "127.0.0.2"
+PROXY = "proxy_pass http://app; proxy_set_header Host $host;"
+CACHE = f"{PROXY} proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
+SINGLE_PAGE = "location / { try_files $uri /index.html; }"
+LAYOUTS = {
+    # name: nginx's locations, the application's health path
+    "proxy": (f"location / {{ {PROXY} }}", "/healthz"),
+    "cache": (f"location / {{ {CACHE} }}", "/health"),
+    "cache-without-health": (f"location / {{ {CACHE} }}", ""),
+    "front-page-file": (
+        f"location = /index.html {{}} location = / {{}} location / {{ {PROXY} }}",
+        "/up",
+    ),
+    "single-page": (f"{SINGLE_PAGE} location /api/ {{ {PROXY} }}", "/api/health"),
+    "single-page-without-health": (f"{SINGLE_PAGE} location /api/ {{ {PROXY} }}", ""),
+    "fixed-health": (f"location = /health {{ return 200 ok; }} location / {{ {CACHE} }}", ""),
+    "static": ("", ""),
+    "static-with-error-page": ("error_page 404 405 /index.html;", ""),
+    "fixed-response": ("return 200 hello;", ""),
+    "fixed-404": ("location = /index.html {} location = / {} location / { return 404 no; }", ""),
+    "prefix-in-page": (f"index blog.html; location /comments {{ {PROXY} }}", ""),
+    "prefix-in-script": (f"index app.html; location /shop/v3/ {{ {PROXY} }}", "/shop/v3/health"),
+    "well-known": (
+        f"location = /.well-known/caldav {{ return 301 /dav/; }} location /dav/ {{ {PROXY} }}",
+        "",
+    ),
+    "cors-with-query-cache": (
+        (
+            "if ($request_method = OPTIONS) { return 204; }"
+            f"location / {{ {CACHE.replace('$uri', '$request_uri')}"
+            " add_header X-Cache $upstream_cache_status; }"
+        ),
+        "",
+    ),
+    "script-in-worker": (
+        f"index meter.html; location = /backend/empty.php {{ {PROXY} }}",
+        "/backend/empty.php",
+    ),
+    "rpc": (
+        f"location /api/ {{ if ($request_method = OPTIONS) {{ return 204; }} {PROXY} }}",
+        "",
+    ),
+    "bad-request": (f"location / {{ {CACHE} }}", "/healthcheck"),
+    "unknown-host": ("return 400 unknown;", ""),
+    "default-page": (f"index welcome.html; location /api/ {{ {PROXY} }}", "/api/health"),
+    "login": ("auth_basic x; auth_basic_user_file /dev/null;", ""),
+    "login-with-exempt-path": (
+        f"auth_basic x; auth_basic_user_file none; location = /up {{ auth_basic off; {PROXY} }}",
+        "/up",
+    ),
+    "file-without-etag": (
+        f"etag off; add_header Cache-Control no-store; {SINGLE_PAGE} location /readyz {{{PROXY}}}",
+        "/readyz",
+    ),
+}
+
+
+class Application(BaseHTTPRequestHandler):
+    """Has a front page and a health path. It hangs up for the hosts in ``stopped``."""
+
+    stopped: frozenset[str] = frozenset()
+
+    def do_GET(self) -> None:
+        host = self.headers["Host"].partition(":")[0]
+        if host in self.stopped:
+            return
+        status = 404
+        self.path = self.path.partition("?")[0]
+        if self.path in ("/", LAYOUTS[host][1]):
+            status = 200 if self.command == "GET" or host == "file-without-etag" else 405
+        if host in ("rpc", "bad-request") and self.path != LAYOUTS[host][1]:
+            status = 400
+        # The front page is larger than what the search reads.
+        body = f"{status} {self.path}".encode() * (20_000 if self.path == "/" else 1)
+        self.send_response(status)
+        self.send_header("Content-Type", "text/html")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_OPTIONS(self) -> None:
+        self.do_GET()
+
+    def log_message(self, *arguments: object) -> None:
+        pass
+
+
+@pytest.fixture(scope="module")
+def way(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
+    directory = tmp_path_factory.mktemp("nginx")
+    (directory / "html").mkdir()
+    (directory / "html/index.html").write_text("<title>Shop</title>")
+    (directory / "html/blog.html").write_text('<script src="/comments/js/embed.js"></script>')
+    (directory / "html/app.html").write_text('<script src="app.3f2a.js"></script>')
+    (directory / "html/app.3f2a.js").write_text(" " * 100_000 + "fetch(`/shop/v3/items/${id}`)")
+    (directory / "html/welcome.html").write_text("<title>Welcome to nginx!</title>")
+    (directory / "html/meter.html").write_text('<script src="meter.js"></script>')
+    (directory / "html/meter.js").write_text('new Worker("worker.js?r=" + r)')
+    (directory / "html/worker.js").write_text('urls = ["mail.php", "backend/empty.php"]')
+    (port,) = free_ports(1)
+    with ThreadingHTTPServer((A, 0), Application) as application:
+        threading.Thread(target=application.serve_forever, args=(0.01,)).start()
+        config = (
+            f"upstream app {{ server {A}:{application.server_port} max_fails=0; }}"
+            "proxy_cache_path cache keys_zone=pages:1m; root html; absolute_redirect off;"
+        ) + "".join(
+            f"server {{ listen {A}:{port}; listen {B}:{port}; server_name {name}; {locations} }}"
+            for name, (locations, _) in LAYOUTS.items()
+        )
+        try:
+            with nginx(directory, config):
+                yield AutoCheck("http", port)
+        finally:
+            application.shutdown()
+
+
+class Keys(NamedTuple):
+    path: str = ""
+    options_path: str = ""
+
+
+def keys_of(found: ApplicationCheck) -> Keys:
+    return Keys(*(one.path if one else "" for one in (found.health, found.options)))
+
+
+def search(way: AutoCheck, layout: str, path: str = "") -> ApplicationCheck:
+    return trio.run(WebProber({}).find_application, layout, way, [A, B], path)
+
+
+def is_healthy(way: AutoCheck, layout: str, keys: Keys) -> bool:
+    """Run the HTTP checks that the daemon derives from ``keys``."""
+    server = template_endpoint(layout, B, keys.path or "/")
+    monitors = [one.monitor for one in endpoints_of(server, way, keys.options_path)]
+    pages = [replace(one, port=way.port) for one in monitors if one.protocol == "http"]
+    return all(trio.run(http.check, one).healthy for one in pages)
+
+
+@pytest.mark.parametrize(
+    ("layout", "keys"),
+    [
+        ("proxy", Keys("/healthz", "/healthz")),
+        ("cache", Keys("/health", "/health")),
+        ("cache-without-health", Keys("", "/")),
+        ("front-page-file", Keys("/up")),
+        ("single-page", Keys("/api/health")),
+        ("single-page-without-health", Keys("", "/api/dnslb-check")),
+        ("fixed-health", Keys("", "/")),
+        ("prefix-in-page", Keys("", "/comments/")),
+        ("prefix-in-script", Keys("/shop/v3/health", "/shop/v3/health")),
+        ("script-in-worker", Keys("", "/backend/empty.php")),
+        ("well-known", Keys("", "/dav/")),
+        ("cors-with-query-cache", Keys("/?dnslb-unique")),
+        ("login-with-exempt-path", Keys("/up")),
+        ("file-without-etag", Keys("/readyz")),
+    ],
+)
+def test_chosen_check_passes_until_the_application_stops(
+    way: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, keys: Keys
+) -> None:
+    assert keys_of(search(way, layout)) == keys
+    assert is_healthy(way, layout, keys)
+    monkeypatch.setattr(Application, "stopped", {layout})
+    assert not is_healthy(way, layout, keys)
+    assert is_healthy(way, layout, Keys()) == (layout != "proxy"), "GET / alone misses it"
+
+
+@pytest.mark.parametrize(
+    "layout", ["static", "static-with-error-page", "fixed-response", "fixed-404", "login"]
+)
+def test_without_such_a_check_init_says_that_only_the_web_server_is_checked(
+    way: AutoCheck, layout: str
+) -> None:
+    found = search(way, layout)
+    assert keys_of(found) == Keys()
+    text = describe_application_check(found)
+    assert ("Only the web server is checked" in text) == (layout not in ("fixed-response", "login"))
+    assert "cannot confirm that the check reaches the application" in text
+    assert ("set user and password" in text) == (layout == "login")
+
+
+EXPECT_400 = [200, 299, 400, 400, 401, 401, 429, 429]
+
+
+@pytest.mark.parametrize(
+    ("layout", "path", "keys"),
+    [
+        ("bad-request", "", {"path": "/healthcheck", "options-path": "/healthcheck"}),
+        ("default-page", "", {"path": "/api/health"}),
+        ("rpc", "", {"path": "/api/?dnslb-unique", "expect": EXPECT_400}),
+        ("rpc", "/api/", {"path": "/api/", "expect": EXPECT_400}),
+        ("unknown-host", "", {}),
+    ],
+)
+def test_search_continues_if_the_requested_page_does_not_work(
+    way: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, path: str, keys: dict[str, object]
+) -> None:
+    monkeypatch.setitem(HTTP_PORTS, "http", way.port)
+    monkeypatch.setitem(HTTP_PORTS, "https", free_ports(1)[0])
+
+    async def probe() -> WebProbeResult:
+        prober = WebProber({A: [layout], B: [layout]})
+        await prober.load_ca_certificates()
+        return await prober.probe(layout, [A, B], path)
+
+    result = trio.run(probe)
+    assert result.keys == keys
+    assert (result.way is not None) == bool(keys)
+    assert not result.lost
+
+
+@pytest.mark.parametrize("path", ["", "/health"])
+def test_login_is_reported_with_advice_that_ends_it(way: AutoCheck, path: str) -> None:
+    text = describe_application_check(search(way, "login", path))
+    assert "set user and password" in text
+    assert "health endpoint" not in text
+
+
+@pytest.mark.parametrize(
+    ("layout", "given", "path", "method"),
+    [
+        ("single-page", "", "/api/health", None),
+        ("prefix-in-script", "", "/shop/v3/health", "OPTIONS"),
+        ("cache", "", "/health", "OPTIONS"),
+        ("proxy", "/healthz", "/healthz", None),
+    ],
+)
+async def test_site_on_another_port_is_searched_in_the_same_way(
+    way: AutoCheck,
+    monkeypatch: pytest.MonkeyPatch,
+    layout: str,
+    given: str,
+    path: str,
+    method: str | None,
+) -> None:
+    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
+    check = await choose_check(layout, [A, B], way.port, given, WebProber({}))
+    assert check.url(A, way.port) == f"http://{A}:{way.port}{path}"
+    assert check.keys.get("method") == method
+
+
+async def test_given_path_that_does_not_exist_is_not_accepted_as_healthy(
+    way: AutoCheck, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
+    check = await choose_check("proxy", [A], way.port, "/helth", WebProber({}))
+    assert not check.is_usable
+    assert "GET /helth fails on every server" in check.coverage
+
+
+def test_report_names_the_requests_and_claims_nothing_without_evidence(way: AutoCheck) -> None:
+    text = describe_application_check(search(way, "cache"))
+    assert "sends GET /health (returns 200, text/html), and OPTIONS /health (returns 405" in text
+    assert "cannot confirm that the check reaches the application" in text
+
+
+@pytest.mark.parametrize(
+    ("layout", "warning"),
+    [("single-page", "by a static file"), ("fixed-health", "same response to every HTTP method")],
+)
+def test_given_path_that_misses_the_application_is_reported(
+    way: AutoCheck, layout: str, warning: str
+) -> None:
+    found = search(way, layout, "/health")
+    assert found.health is None
+    assert found.options is not None
+    assert warning in describe_application_check(found)
+
+
+# ----------------------------------------------------------- servers that differ, in simulated time
+
+
+def respond(status: int, body: str = "") -> ClientResponse:
+    return ClientResponse(status, {"content-type": "text/plain"}, body.encode())
+
+
+def application(method: Method, path: str) -> ClientResponse:
+    if path not in ("/", "/health"):
+        return respond(404, "unknown")
+    return respond(200, path) if method == "GET" else respond(405)
+
+
+def simulate(send: Send, *servers: str) -> ApplicationCheck:
+    clock = trio.testing.MockClock(autojump_threshold=0)
+    return trio.run(find_application_check, send, servers, clock=clock)
+
+
+@pytest.mark.parametrize("status", [404, 403, 500, 503])
+def test_health_path_that_fails_on_one_working_server_is_not_chosen(status: int) -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        fails = (server, method, path) == (B, "GET", "/health")
+        return respond(status) if fails else application(method, path)
+
+    assert keys_of(simulate(send, A, B)) == Keys("", "/")
+
+
+@pytest.mark.parametrize("response", [respond(500), respond(503), "error", "timeout"])
+def test_options_is_not_chosen_if_one_working_server_rejects_it(
+    response: ClientResponse | Failure,
+) -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse | Failure:
+        return response if (server, method) == (B, "OPTIONS") else application(method, path)
+
+    found = simulate(send, A, B)
+    assert keys_of(found) == Keys("/health")
+    assert "no cache stores /health" in describe_application_check(found)
+
+
+@pytest.mark.parametrize("outage", [respond(502), respond(503), "timeout"])
+@pytest.mark.parametrize("down", [A, B])
+def test_application_that_is_down_on_one_server_is_named_and_does_not_weaken_the_check(
+    outage: ClientResponse | Failure, down: str
+) -> None:
+    sent: Counter[str] = Counter()
+
+    async def send(server: str, method: Method, path: str) -> ClientResponse | Failure:
+        sent[server] += 1
+        await trio.sleep(5 if server == down and outage == "timeout" else 0)
+        is_cached = (method, path) == ("GET", "/")
+        return outage if server == down and not is_cached else application(method, path)
+
+    found = simulate(send, A, B)
+    assert keys_of(found) == Keys("/health", "/health")
+    assert f"not responding on {down}" in describe_application_check(found)
+    assert max(sent.values()) <= REQUESTS_MAX
+
+
+@pytest.mark.parametrize(
+    ("status", "keys"), [(503, Keys("/health")), (429, Keys("/health", "/health"))]
+)
+def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(status: int, keys: Keys) -> None:
+    accepted = [-1.0e9]
+
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        if trio.current_time() < accepted[-1] + 1:
+            return respond(status)
+        accepted.append(trio.current_time())
+        return application(method, path)
+
+    found = simulate(send, A)
+    assert keys_of(found) == keys
+    assert found.limits_rate == (status == 503)
+    assert ("would then return status 503" in describe_application_check(found)) == (status == 503)
+
+
+@pytest.mark.parametrize(
+    ("health", "keys", "unchecked"),
+    [("/api/health", Keys("/api/health", "/"), "/api"), ("", Keys("", "/api/dnslb-check"), "/")],
+)
+def test_pages_and_api_of_separate_upstreams_are_both_checked(
+    health: str, keys: Keys, unchecked: str
+) -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        status = 404 if path not in ("/", health) else 405 if method == "OPTIONS" else 200
+        return ClientResponse(status, {"server": "nginx"}, path.encode())
+
+    found = trio.run(find_application_check, send, [A], "", "", {"/": "pages", "/api": "api"})
+    assert (keys_of(found), found.unchecked) == (keys, ())
+    assert found.as_single_request().unchecked == (unchecked,)
+
+
+def test_search_ends_in_time_when_every_response_is_slow() -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        await trio.sleep(4.9)
+        return respond(404)
+
+    assert simulate(send, A) == ApplicationCheck(obstacle="unfinished", front_status=404)
+
+
+def test_cache_that_answers_options_is_bypassed_with_a_unique_query() -> None:
+    stored: set[str] = set()
+
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        page = application("GET", path.partition("?")[0])
+        ids = "2 1" if server + path in stored else "1"
+        stored.add(server + path)
+        return replace(page, headers={"x-varnish": ids})
+
+    assert simulate(send, A, B).keys == {"path": "/?dnslb-unique"}
+
+
+def test_response_that_may_be_fixed_is_checked_but_reported_as_uncertain() -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        return respond(404, "no" if path.startswith("/api/") else "<hr><center>nginx</center>")
+
+    found = simulate(send, A)
+    assert keys_of(found) == Keys("", "/api/dnslb-check")
+    assert "may be a fixed one of the web server" in describe_application_check(found)
+
+
+def test_given_path_is_never_followed_by_advice_to_set_it() -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        if (method, path) == ("GET", "/dav/"):
+            return ClientResponse(302, {"location": ".web"}, b"")
+        return respond(204 if method == "OPTIONS" else 200, path * (method == "GET"))
+
+    found = trio.run(find_application_check, send, [A], "/dav/", "example.org")
+    text = describe_application_check(found)
+    assert "GET /dav/ (returns 302" in text
+    assert "set the check's path" not in text
+
+
+def test_search_sends_the_proxy_header_if_the_server_expects_it(
+    tmp_path: Path, way: AutoCheck, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    port, closed = free_ports(2)
+    monkeypatch.setitem(HTTP_PORTS, "http", port)
+    monkeypatch.setitem(HTTP_PORTS, "https", closed)
+    forward = f"proxy_pass http://{A}:{way.port}; proxy_set_header Host proxy;"
+    config = f"server {{ listen {A}:{port} proxy_protocol; location / {{ {forward} }} }}"
+
+    async def probe() -> dict[str, object]:
+        prober = WebProber({A: ["example.org"]})
+        await prober.load_ca_certificates()
+        return (await prober.probe("example.org", [A])).keys
+
+    with nginx(tmp_path, config):
+        keys = trio.run(probe)
+    assert keys == {"path": "/healthz", "options-path": "/healthz", "proxy-protocol": True}

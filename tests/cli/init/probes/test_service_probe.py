@@ -1,0 +1,219 @@
+"""``dnslb init`` chooses a service's check from its port and its responses."""
+
+from __future__ import annotations
+
+import tomllib
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+import trio
+import trustme
+
+from dnslb.cli.init.dns_queries import ExistingRecords
+from dnslb.cli.init.findings import UNCONFIRMED, describe_findings
+from dnslb.cli.init.probes import service_probe
+from dnslb.cli.init.render import render_config
+from dnslb.cli.init.survey import SurveyedName, choose_service_checks
+from dnslb.cli.init.zone_location import ZoneLocation
+from tests.daemon.notify.test_delivery import serving
+from tests.sources.prober import endpoints
+from tests.sources.prober.checks.services.test_services import (
+    MYSQL_DENIED,
+    MYSQL_LOGIN,
+    RECORDED,
+    Script,
+    postgres_server,
+)
+
+PLACE = ZoneLocation("example.org", "", (), {"provider": "file"})
+QUIET = {"interval": 10, "timeout": 3}
+
+
+async def surveyed(port: int, path: str = "") -> SurveyedName:
+    site = SurveyedName("a.example.org", PLACE, ExistingRecords(("127.0.0.1",)), port, path=path)
+    return (await choose_service_checks([site]))[0]
+
+
+@pytest.fixture
+def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Skip the waits for a greeting, for servers that send none."""
+    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
+    monkeypatch.setattr(service_probe, "LATE_GREETING_S", 0.0)
+
+
+def responding(request: bytes, response: bytes, seen: list[bytes]) -> endpoints.Serve:
+    """Return a server that responds only to data that starts with ``request``."""
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        seen.append(bytes(await stream.receive_some()))
+        if seen[-1].startswith(request):
+            await stream.send_all(response)
+
+    return serve
+
+
+def written(site: SurveyedName) -> tuple[str, dict[str, object]]:
+    """Return the scheme and the keys that init writes for a name."""
+    table = tomllib.loads(render_config([site]))["lb"][site.name]
+    keys = table if isinstance(table, dict) else {"endpoints": table}
+    (url,) = keys.pop("endpoints")
+    return url.partition(f"://127.0.0.1:{site.port}")[0], keys
+
+
+@pytest.mark.parametrize(
+    ("greeting", "scheme", "keys"),
+    [
+        pytest.param(RECORDED["ssh"][1], "ssh", QUIET, id="ssh"),
+        pytest.param(RECORDED["smtp"][1], "smtp", {"interval": 10}, id="smtp"),
+        pytest.param(RECORDED["imap"][1], "imap", QUIET, id="imap"),
+        pytest.param(RECORDED["mysql"][1], "mysql", {}, id="mysql"),
+        pytest.param(b"220 FTP\r\n", "tcp", {**QUIET, "expect-text": "220"}, id="ftp"),
+        pytest.param(b"RFB 003.008\n", "tcp", {**QUIET, "expect-text": "RFB"}, id="other-text"),
+        pytest.param(b"\xff\xfd\x18", "tcp", {**QUIET, "send": "\x04"}, id="binary"),
+    ],
+)
+async def test_greeting_selects_the_check_on_any_port(
+    greeting: bytes, scheme: str, keys: dict[str, object]
+) -> None:
+    async with endpoints.serving(lambda stream: stream.send_all(greeting)) as port:
+        site = await surveyed(port)
+    assert written(site) == (scheme, keys)
+    assert (" 10 s " in describe_findings(site)) == ("interval" in keys)
+    assert UNCONFIRMED in describe_findings(site)
+    assert ("A mail proxy" in describe_findings(site)) == (scheme in ("smtp", "imap"))
+
+
+@pytest.mark.parametrize(
+    ("asked", "response", "scheme", "keys"),
+    [
+        pytest.param(b"PING", b"-NOAUTH\r\n", "redis", {}, id="redis"),
+        pytest.param(*RECORDED["mqtt"][:2], "mqtt", QUIET, id="mqtt"),
+        pytest.param(b"version", b"?\n", "tcp", {**QUIET, "send": "version\r\n"}, id="other-text"),
+        pytest.param(b"never", b"", "tcp", {**QUIET, "send": "\x04"}, id="only-closes"),
+    ],
+)
+@pytest.mark.usefixtures("no_waiting")
+async def test_response_selects_the_check_on_any_port_without_alarming_redis(
+    asked: bytes, response: bytes, scheme: str, keys: dict[str, object]
+) -> None:
+    seen: list[bytes] = []
+    async with endpoints.serving(responding(asked, response, seen)) as port:
+        assert written(await surveyed(port)) == (scheme, keys)
+    assert not any(b"Host:" in one or b"POST" in one for one in seen)
+    assert any(b"HTTP/" in one for one in seen) == (scheme == "tcp"), "HTTP is tried last"
+
+
+@pytest.mark.usefixtures("no_waiting")
+async def test_python_http_server_gets_an_http_check(tmp_path: Path) -> None:
+    """It responds to a malformed request with an HTML page that has no status line."""
+    handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
+    with serving(ThreadingHTTPServer(("127.0.0.1", 0), handler)) as port:
+        keys = {**QUIET, "host-header": f"a.example.org:{port}"}
+        assert written(await surveyed(port)) == ("http", keys)
+
+
+@pytest.mark.parametrize("rejection", [b"", b"Bad Request\n", b"<html>"])
+@pytest.mark.usefixtures("no_waiting")
+async def test_web_server_that_rejects_junk_without_a_status_line_gets_an_http_check(
+    rejection: bytes,
+) -> None:
+    async def serve(stream: trio.abc.Stream) -> None:
+        is_http = b" HTTP/1." in await stream.receive_some()
+        await stream.send_all(b"HTTP/1.1 200 OK\r\n\r\n" if is_http else rejection)
+
+    async with endpoints.serving(serve) as port:
+        assert written(await surveyed(port))[0] == "http"
+
+
+@pytest.mark.usefixtures("no_waiting")
+async def test_html_without_any_http_response_gets_no_http_check() -> None:
+    async with endpoints.serving(responding(b"", b"<html>", [])) as port:
+        assert written(await surveyed(port))[0] == "tcp"
+
+
+@pytest.mark.usefixtures("no_waiting")
+async def test_web_server_on_another_port_gets_an_http_check() -> None:
+    async with endpoints.serving(responding(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
+        keys = {**QUIET, "host-header": f"a.example.org:{port}", "expect": [200, 299, 401, 401]}
+        assert written(await surveyed(port)) == ("http", keys)
+
+
+@pytest.mark.parametrize("is_ping", [True, False])
+@pytest.mark.usefixtures("no_waiting")
+async def test_service_inside_tls_is_checked_or_reported_as_unseen(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, is_ping: bool
+) -> None:
+    ca = trustme.CA()
+    ca.cert_pem.write_to_path(tmp_path / "ca.pem")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+    serve = responding(b"PING" if is_ping else b"never", b"+PONG\r\n", [])
+    async with endpoints.serving(serve, endpoints.shown(ca.issue_cert("a.example.org"))) as port:
+        site = await surveyed(port)
+    texts = {"send": "PING\r\n", "expect-text": "+PONG"} if is_ping else {}
+    assert written(site) == ("tls", {**QUIET, **texts, "server-name": "a.example.org"})
+    assert ("behind it would stay in DNS" in describe_findings(site)) != is_ping
+
+
+@pytest.mark.parametrize("is_pooler", [True, False])
+@pytest.mark.usefixtures("no_waiting")
+async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: bool) -> None:
+    async with endpoints.serving(postgres_server(is_pooler=is_pooler)) as port:
+        site = await surveyed(port)
+    assert written(site) == ("postgres", QUIET if is_pooler else {})
+    assert ("Patroni" in describe_findings(site)) == is_pooler
+
+
+@pytest.mark.parametrize(
+    ("response", "note"),
+    [
+        pytest.param(
+            RECORDED["mysql"][3], "with a MySQL login. dnslb cannot confirm", id="account"
+        ),
+        pytest.param(MYSQL_DENIED, "for up to 5 minutes", id="refused"),
+        pytest.param(b"\x17\0\0\x02\xff\x15\x04#28000ProxySQL Error", "pooler", id="proxysql"),
+    ],
+)
+async def test_mysql_handshake_is_finished_and_decides_the_note(response: bytes, note: str) -> None:
+    script = Script(b"", b"", MYSQL_LOGIN, response)
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        await stream.send_all(RECORDED["mysql"][1])
+        await script(stream)
+
+    async with endpoints.serving(serve) as port:
+        assert note in describe_findings(await surveyed(port))
+    assert (script.connections, script.received.startswith(MYSQL_LOGIN)) == (1, True)
+
+
+@pytest.mark.usefixtures("no_waiting")
+async def test_unresponsive_service_gets_no_check_because_it_may_be_a_hung_mysql(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(service_probe, "RESPONSE_S", 0.0)
+    monkeypatch.setattr(service_probe, "TIMEOUT_S", 0.01)
+
+    async def ignore(_: trio.abc.Stream) -> None:
+        await trio.sleep_forever()
+
+    async with endpoints.serving(ignore) as port:
+        site = await surveyed(port)
+    assert site.is_uncheckable
+    assert "may be hung" in describe_findings(site)
+    assert tomllib.loads(render_config([site]))["lb"] == {}
+
+
+async def test_path_on_a_port_without_http_gets_no_check() -> None:
+    async with endpoints.serving(lambda stream: stream.send_all(RECORDED["ssh"][1])) as port:
+        site = await surveyed(port, "/health")
+    assert site.is_uncheckable
+    assert "/health cannot be checked" in describe_findings(site)
+
+
+async def test_unknown_port_without_tcp_gets_no_check_and_points_to_exec() -> None:
+    with endpoints.refusing() as port:
+        site = await surveyed(port)
+    assert site.is_uncheckable
+    assert "use an exec check" in describe_findings(site)
+    assert tomllib.loads(render_config([site]))["lb"] == {}

@@ -1,0 +1,78 @@
+"""``dnslb init`` for a name that is a CNAME to a host name outside its zone."""
+
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.init.dns_queries import ExistingRecords
+from dnslb.cli.init.probes import cname_probe
+from dnslb.cli.init.render import render_config
+from dnslb.cli.init.survey import SurveyedName, probe_names
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
+from tests.cli.init.test_init import PLACE
+from tests.config.loading import Loader
+
+NAME, ALIAS = "www.example.org", "a.cdn.example"
+CLOSED = CheckResult(False, REFUSED)
+
+
+def status(code: int) -> CheckResult:
+    return CheckResult(False, Reason("status", status=code))
+
+
+async def generated(
+    monkeypatch: pytest.MonkeyPatch, records: ExistingRecords, port: int = 0, **results: CheckResult
+) -> str:
+    """Return the [lb] table that init writes if the checks of each protocol give ``results``."""
+
+    async def check_once(monitor: Monitor, _context: object) -> CheckResult:
+        return results[monitor.protocol]
+
+    monkeypatch.setattr(cname_probe, "check_once", check_once)
+    sites = await probe_names([SurveyedName(NAME, PLACE, records, port)])
+    return "[lb]" + render_config(sites).partition("[lb]")[2]
+
+
+@pytest.mark.parametrize(
+    ("port", "results", "url", "expect"),
+    [
+        (0, {"https": SUCCESS}, f"https://{ALIAS}.:443/", (200, 299)),
+        (0, {"https": CLOSED, "http": status(401)}, f"http://{ALIAS}.:80/", (200, 299, 401, 401)),
+        (5432, {"tcp": SUCCESS}, f"tcp://{ALIAS}.:5432", (200, 299)),
+    ],
+)
+async def test_cname_becomes_a_load_balancer_with_its_current_target(
+    monkeypatch, tmp_path: Path, port, results, url, expect
+):
+    text = await generated(monkeypatch, ExistingRecords(alias=ALIAS), port, **results)
+    (lb,) = Loader(tmp_path).load(text).loadbalancers
+    assert lb.rtypes == ("CNAME",)
+    assert [(one.label, one.monitor.expect) for one in lb.endpoints] == [(url, expect)]
+
+
+async def test_path_on_another_port_is_checked_over_http(monkeypatch):
+    async def check_once(monitor: Monitor, _context: object) -> CheckResult:
+        return SUCCESS if (monitor.protocol, monitor.port) == ("http", 8080) else status(400)
+
+    monkeypatch.setattr(cname_probe, "check_once", check_once)
+    assert await cname_probe.probe_target(NAME, ALIAS, 8080, "/up") == (
+        f"http://{ALIAS}:8080/up",
+        {},
+        "",
+    )
+
+
+async def test_target_that_fails_its_check_is_commented_out(monkeypatch):
+    text = await generated(monkeypatch, ExistingRecords(alias=ALIAS), https=status(403))
+    assert '# record = "CNAME"' in text
+    assert "403" in text
+
+
+@pytest.mark.parametrize(
+    "records",
+    [ExistingRecords(alias="web.example.org"), ExistingRecords(alias=ALIAS, is_plain_cname=False)],
+)
+async def test_alias_in_the_zone_or_of_another_type_gets_no_load_balancer(monkeypatch, records):
+    assert "record =" not in await generated(monkeypatch, records)

@@ -1,0 +1,267 @@
+"""``dnslb init`` with the doubles of Cloudflare and Route 53 on loopback."""
+
+from __future__ import annotations
+
+import os
+import tomllib
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from dnslb.cli.init import survey
+from dnslb.cli.init.credentials import with_credentials_file
+from dnslb.cli.init.findings import describe_findings
+from dnslb.cli.init.hosted_services import detect_hosted_service
+from dnslb.cli.init.name_servers.local_servers import LocalNameServers
+from dnslb.cli.init.render import render_config
+from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
+from dnslb.cli.main import run
+from dnslb.config.load import load_config
+from dnslb.daemon.factory import make_provider_bundle
+from dnslb.errors import DnslbError
+from dnslb.net.clock import Clock
+from tests.doubles.hosted.api import SECRET, ZONE
+from tests.doubles.hosted.cloudflare import Cloudflare
+from tests.doubles.route53_moto import KEY_ID, MotoRoute53
+from tests.providers.route53.harness import use_fake_aws_credentials
+
+WWW, LOOPBACK = f"www.{ZONE}", "127.0.0.1"
+AWS_HOST, CLOUDFLARE_HOST = "ns-1.awsdns-01.com", "ada.ns.cloudflare.com"
+
+
+@pytest.fixture(autouse=True)
+def environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    use_fake_aws_credentials(monkeypatch)
+    for name in [name for name in os.environ if name.startswith(("CLOUDFLARE_", "ROUTE53_"))]:
+        monkeypatch.delenv(name)
+    monkeypatch.chdir(tmp_path)
+    # The client's rate limit would make each command take seconds.
+    monkeypatch.setattr("dnslb.providers.common.call_budget.CallBudget._ready_mono", lambda *_: 0.0)
+
+
+@pytest.fixture
+def cloudflare(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cloudflare]:
+    api = Cloudflare()
+    with api.serving():
+        monkeypatch.setenv("CLOUDFLARE_URL", api.url)
+        delegate_to(monkeypatch, CLOUDFLARE_HOST)
+        yield api
+
+
+@pytest.fixture
+def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
+    api = MotoRoute53()
+    with api.serving():
+        monkeypatch.setenv("ROUTE53_URL", api.url)
+        delegate_to(monkeypatch, AWS_HOST)
+        yield api
+
+
+def delegate_to(monkeypatch: pytest.MonkeyPatch, host: str) -> None:
+    """Make `ZONE` appear to have the name server ``host``, without a DNS query."""
+    service = detect_hosted_service([host])
+    assert service is not None
+
+    async def find(*_: object) -> ZoneLocation:
+        return replace(hosted_service_location(ZONE, (), service), hosts=(host,))
+
+    monkeypatch.setattr(survey, "find_place", find)
+
+
+def add_zone(aws: MotoRoute53, host: str, address: str, *, private: bool = False) -> str:
+    zone_id = aws.add_zone(ZONE, private=private)
+    zone = aws.backend.zones[zone_id]
+    zone.delete_rrset({"Name": f"{ZONE}.", "Type": "NS"})
+    for name, rtype, value in ((ZONE, "NS", f"{host}."), (WWW, "A", address)):
+        zone.add_rrset({"Name": f"{name}.", "Type": rtype, "TTL": 60, "ResourceRecords": [value]})
+    return zone_id
+
+
+def look_up(given: Mapping[str, str] = {}) -> list[survey.SurveyedName]:
+    wanted = [survey.RequestedName(WWW, 443)]
+    return trio.run(survey.look_up_names, wanted, LocalNameServers(), None, given)
+
+
+def generated(given: Mapping[str, str] = {}) -> dict[str, Any]:
+    return tomllib.loads(render_config(look_up(given)))
+
+
+@pytest.mark.parametrize("variable", ["CLOUDFLARE_API_TOKEN", "CLOUDFLARE_TOKEN"])
+def test_proxied_name_gets_its_origin_addresses_from_the_api(
+    cloudflare: Cloudflare, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    monkeypatch.setenv(variable, SECRET)
+    cloudflare.add(WWW, "192.0.2.1", proxied=True)
+    config = generated()
+    assert (config["provider"], config["cloudflare-url"]) == ("cloudflare", cloudflare.url)
+    assert config["cloudflare-token"] == f"env:{variable}"
+    assert config["lb"][WWW]["proxied"] is True
+    assert "192.0.2.1" in config["lb"][WWW]["endpoints"][0]
+
+
+@pytest.mark.parametrize(
+    ("token", "error"), [("", "Set CLOUDFLARE_API_TOKEN"), ("wrong-token", "Zone:Zone:Read")]
+)
+def test_nothing_is_written_without_a_working_token(
+    cloudflare: Cloudflare,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    token: str,
+    error: str,
+) -> None:
+    monkeypatch.setenv("CLOUDFLARE_API_TOKEN", token)
+    assert run(["init", WWW, "-o", "dnslb.toml"]) == 1
+    assert error in capsys.readouterr().err
+    assert os.listdir() == []
+
+
+@pytest.mark.parametrize("provider", ["cloudflare", "route53"])
+def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
+    provider: str,
+    request: pytest.FixtureRequest,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    if provider == "cloudflare":
+        api, replies, file = request.getfixturevalue(provider), [SECRET], "cloudflare-token"
+        api.add(WWW, LOOPBACK)
+    else:
+        api, replies, file = request.getfixturevalue("aws"), [KEY_ID, SECRET], "aws-credentials"
+        add_zone(api, AWS_HOST, LOOPBACK)
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.delenv(name)
+    monkeypatch.setattr("dnslb.cli.init.credentials.is_interactive", lambda: True)
+    monkeypatch.setattr("getpass.getpass", lambda *_: replies.pop(0))
+    monkeypatch.setattr("dnslb.cli.init.main._run_plan", lambda *_: 0)
+    monkeypatch.setattr("dnslb.cli.init.main.choose_service_checks", unchanged)
+    assert run(["init", f"{WWW}:443", "-o", "dnslb.toml"]) == 0
+    assert SECRET not in "".join([*capsys.readouterr(), Path("dnslb.toml").read_text()])
+    assert SECRET not in os.environ.values()
+    assert Path(file).stat().st_mode & 0o777 == 0o600
+    assert trio.run(published, "dnslb.toml") == [(LOOPBACK,)]
+
+
+async def unchanged(sites: list[survey.SurveyedName]) -> list[survey.SurveyedName]:
+    return sites
+
+
+async def published(path: str) -> list[tuple[str, ...]]:
+    """Return the addresses of `WWW` at each provider of the configuration at ``path``."""
+    found = []
+    for config in load_config(["--config", path], {"HOME": os.getcwd()}).provider_configs:
+        bundle = make_provider_bundle(config, Clock())
+        try:
+            reading = await bundle.provider.read(ZONE, frozenset({WWW}))
+        finally:
+            await bundle.aclose()
+        found += [one.values for one in reading.rrsets.values()]
+    return found
+
+
+def test_single_hosted_zone_needs_no_id(aws: MotoRoute53) -> None:
+    add_zone(aws, AWS_HOST, "192.0.2.1")
+    assert generated().keys() == {"election", "provider", "route53-url", "owner-id", "lb"}
+
+
+@pytest.mark.parametrize("private", [False, True])
+def test_zone_that_dns_delegates_to_is_chosen_among_two_of_one_name(
+    aws: MotoRoute53, private: bool
+) -> None:
+    add_zone(aws, "ns-2.awsdns-02.com", "192.0.2.2", private=not private)
+    delegated = add_zone(aws, AWS_HOST, "192.0.2.1", private=private)
+    config = generated()
+    assert config["route53-zones"] == {ZONE: delegated}
+    assert config.get("verify-servers") == ("off" if private else None)
+    assert "192.0.2.1" in str(config["lb"])
+
+
+def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(aws: MotoRoute53) -> None:
+    zone_id = add_zone(aws, "ns-2.awsdns-02.com", "192.0.2.2")
+    with pytest.raises(DnslbError, match=f"clients would not see .* add --route53-zones {ZONE}=ID"):
+        look_up()
+    assert generated({"route53-zones": f"{ZONE}={zone_id}"})["route53-zones"] == {ZONE: zone_id}
+
+
+def test_provider_flag_with_two_zones_of_one_name_lists_both(aws: MotoRoute53) -> None:
+    ids = [add_zone(aws, AWS_HOST, "192.0.2.1", private=private) for private in (False, True)]
+    with pytest.raises(DnslbError, match=f"{ids[0]} .public.*{ids[1]} .private.*--route53-zones"):
+        look_up({"provider": "route53"})
+
+
+def test_policy_without_the_zone_list_is_answered_with_the_flag_for_the_id(
+    aws: MotoRoute53,
+) -> None:
+    aws.denied.add("ListHostedZones")
+    with pytest.raises(DnslbError, match="--route53-zones ZONE=ID"):
+        look_up()
+
+
+def test_flag_of_another_provider_is_rejected(aws: MotoRoute53) -> None:
+    with pytest.raises(DnslbError, match="--cloudflare-url cannot be used with"):
+        look_up({"cloudflare-url": aws.url})
+
+
+def test_alias_record_is_reported_as_an_alias(aws: MotoRoute53) -> None:
+    add_zone(aws, AWS_HOST, "192.0.2.1")
+    aws.put(WWW, "A", 0, [])
+    target = {"DNSName": "lb.example.net.", "HostedZoneId": "Z1", "EvaluateTargetHealth": False}
+    aws.add(WWW, "A", 0, [], AliasTarget=target)
+    (site,) = look_up()
+    assert "is an alias for lb.example.net and cannot fail over" in describe_findings(site)
+    assert "replace its record sets with a simple one" in describe_findings(site)
+
+
+def test_temporary_aws_credentials_are_not_copied_for_the_service(
+    aws: MotoRoute53, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    add_zone(aws, AWS_HOST, "192.0.2.1")
+    aws.keys[KEY_ID] = (SECRET, "session-token")
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "session-token")
+    with pytest.raises(DnslbError, match="credentials of this shell are temporary"):
+        with_credentials_file(look_up(), {}, tmp_path, for_service=True)
+
+
+def test_two_aws_accounts_use_their_own_credentials_files(aws: MotoRoute53) -> None:
+    other = MotoRoute53(keys={"AKIDOTHER": ("another-secret", "")})
+    text = 'election = "singleton"\nowner-id = "tests"\n'
+    with other.serving():
+        for number, api in enumerate((aws, other), 1):
+            add_zone(api, AWS_HOST, f"192.0.2.{number}")
+            ((key_id, (secret, _)),) = api.keys.items()
+            Path(f"key{number}").write_text(
+                f"[default]\naws_access_key_id = {key_id}\naws_secret_access_key = {secret}\n"
+            )
+            text += (
+                f'[provider.aws{number}]\ntype = "route53"\nroute53-url = "{api.url}"\n'
+                f'route53-credentials-file = "key{number}"\n'
+            )
+        Path("dnslb.toml").write_text(f'{text}[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n')
+        assert trio.run(published, "dnslb.toml") == [("192.0.2.1",), ("192.0.2.2",)]
+        for content, error in (
+            (f"{SECRET}\n", "is not a valid AWS"),
+            ("", r"no section \[default"),
+        ):
+            Path("key1").write_text(content)
+            with pytest.raises(DnslbError, match=error) as raised:
+                trio.run(published, "dnslb.toml")
+            assert SECRET not in str(raised.value)
+
+
+def test_two_cloudflare_accounts_at_one_url_use_their_own_tokens(cloudflare: Cloudflare) -> None:
+    text = 'election = "singleton"\nowner-id = "tests"\n'
+    for name, zone in (("first", ZONE), ("second", "example.net")):
+        Path(name).write_text(f"token-of-{name}")
+        text += (
+            f'[provider.{name}]\ntype = "cloudflare"\ncloudflare-url = "{cloudflare.url}"\n'
+            f'zones = ["{zone}"]\ncloudflare-token = "file:{name}"\n'
+        )
+    Path("dnslb.toml").write_text(f'{text}[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n')
+    cloudflare.token = "token-of-first"
+    with pytest.raises(DnslbError, match="Invalid access token"):
+        trio.run(published, "dnslb.toml")
+    tokens = dict.fromkeys(call.headers["Authorization"] for call in cloudflare.calls)
+    assert list(tokens) == ["Bearer token-of-first", "Bearer token-of-second"]

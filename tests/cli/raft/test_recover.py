@@ -1,0 +1,371 @@
+"""``dnslb raft recover`` on real directories: what it says, refuses and does, and kill -9."""
+
+from __future__ import annotations
+
+import io
+import re
+import resource
+import shutil
+import sqlite3
+import subprocess
+import sys
+import textwrap
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.main import run
+from dnslb.election.raft.consensus.log import (
+    RaftConfiguration,
+    RaftEntry,
+    RaftLog,
+    RaftServer,
+    StoredMember,
+    WriteBatch,
+    bootstrap_entry,
+    regular_command,
+)
+from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME, SqliteStore
+from dnslb.election.state_directory import StateDirectory
+from dnslb.net.clock import wall_s
+from tests.patience import PATIENCE_S
+
+pytestmark = pytest.mark.usefixtures("bare_environment")
+Captured = pytest.CaptureFixture[str]
+ROOT = Path(__file__).resolve().parents[3]
+BOTH = ("--dead", "b", "--dead=c")
+
+
+@pytest.fixture
+def bare_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("ELECTION", "CFG", "INSTANCE_ID", "RAFT_DIR", "RAFT_ADDRESS", "PROVIDER"):
+        monkeypatch.delenv(name, raising=False)
+
+
+def read(raft_dir: Path, one: str = "a") -> StoredMember:
+    store = SqliteStore(raft_dir / one)
+    try:
+        return store.load()
+    finally:
+        store.close()
+
+
+@pytest.fixture
+def raft_dir(tmp_path: Path) -> Path:
+    """With the directory of ``a``, of three: up to 5 committed, 6 and 7 logged."""
+    (tmp_path / "raft" / "a").mkdir(parents=True)
+    store = SqliteStore(tmp_path / "raft" / "a")
+    journal = RaftLog(store)
+    members = [
+        RaftServer(one, f"127.0.0.1:{port}", "voter", incarnation)
+        for one, port, incarnation in (("b", 3650, "bb"), ("c", 3652, "cc"))
+    ]
+    us = RaftServer("a", "127.0.0.1:3648", "voter", journal.incarnation)
+    journal.append(bootstrap_entry(RaftConfiguration("c1", 1_700_000_000, (us, *members))))
+    journal.append(
+        *(RaftEntry(regular_command(b"%d" % index, 1), index, 4) for index in range(3, 8))
+    )
+    journal.set_term(6, "b")
+    journal.set_commit(5)
+    journal.sync()
+    journal.close()
+    return tmp_path / "raft"
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+class Verb:
+    def __init__(self, raft_dir: Path, capsys: Captured) -> None:
+        self.raft_dir = raft_dir
+        self._capsys = capsys
+        self.out = self.err = ""
+
+    def run(self, *argv: str, one: str = "a", port: int = 3648) -> int:
+        self._capsys.readouterr()
+        where = ["-election", "raft", "-instance-id", one, "-raft-dir", str(self.raft_dir)]
+        address = ["-raft-address", f"127.0.0.1:{port}"]
+        code = run(["raft", "recover", *where, *address, *argv])
+        self.out, self.err = self._capsys.readouterr()
+        return code
+
+
+@pytest.fixture
+def verb(raft_dir: Path, capsys: Captured) -> Verb:
+    return Verb(raft_dir, capsys)
+
+
+# ----------------------------------------------------------------------------- what it does
+
+
+def test_recover_creates_a_new_cluster_from_the_surviving_member(verb: Verb) -> None:
+    before, began = read(verb.raft_dir), int(wall_s())
+    assert verb.run(*BOTH) == 0
+    assert verb.err == ""
+    journal = RaftLog(SqliteStore(verb.raft_dir / "a"))
+    made = journal.configuration
+    journal.close()
+    assert made.cluster_id not in ("", "c1")
+    assert made.epoch >= began
+    assert [(one.id, one.address, one.suffrage) for one in made.members] == [
+        ("a", "127.0.0.1:3648", "voter")
+    ]
+    assert made.members[0].incarnation == journal.incarnation != before.incarnation
+    assert [one.command for one in journal.entries[2:7]] == [
+        regular_command(b"%d" % index, 1) for index in range(3, 8)
+    ]
+    assert f"a is the only member of the new cluster {made.cluster_id}, epoch" in verb.out
+    assert f"mv {verb.raft_dir}/b {verb.raft_dir}/b.old" in verb.out
+    assert "dnslbctl raft add-voter c 127.0.0.1:3652 " in verb.out
+    assert verb.run(*BOTH) == 1
+    assert f"a is the only voter of cluster {made.cluster_id}" in verb.err
+    assert RaftLog(SqliteStore(verb.raft_dir / "a")).configuration == made
+
+
+def test_dry_run_shows_the_plan_and_changes_nothing(verb: Verb) -> None:
+    database = verb.raft_dir / "a" / DATABASE_NAME
+    before = database.read_bytes()
+    assert verb.run("-dry-run") == 0
+    for line in (
+        "  cluster     c1, epoch 1700000000, term 6",
+        "  log         last index 7, term 4; committed up to 5",
+        "              6 to 7 are in the log, but not known to be committed",
+        "  member      a at 127.0.0.1:3648, voter (this member)",
+        "  member      b at 127.0.0.1:3650, voter",
+        "Nothing was changed (--dry-run).",
+    ):
+        assert line in verb.out.splitlines()
+    assert verb.run("-dry-run", *BOTH) == 0
+    assert verb.run() == 1
+    assert "use --dead b --dead c; nothing was changed" in verb.err
+    assert verb.run("--dead", "b") == 1
+    assert "use --dead c; nothing was changed" in verb.err
+    assert database.read_bytes() == before
+
+
+def test_lost_members_must_be_confirmed_by_name_at_a_terminal(
+    verb: Verb, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = read(verb.raft_dir)
+    for typed in ("b\nyes\n", "b\n", "", "c\nb\n", "b\nB\n"):
+        monkeypatch.setattr("sys.stdin", Terminal(typed))
+        assert verb.run() == 1
+        assert "nothing was changed" in verb.err
+    assert read(verb.raft_dir) == before
+    monkeypatch.setattr("sys.stdin", Terminal("b\nc\n"))
+    assert verb.run() == 0
+    assert "If c at 127.0.0.1:3652 is permanently lost" in verb.out
+
+
+def test_changed_address_is_reported_and_applied(verb: Verb) -> None:
+    assert verb.run(*BOTH, port=4000) == 0
+    assert "The address of a changes from 127.0.0.1:3648 to 127.0.0.1:4000" in verb.out
+    journal = RaftLog(SqliteStore(verb.raft_dir / "a"))
+    assert journal.configuration.members[0].address == "127.0.0.1:4000"
+    journal.close()
+
+
+def test_unfenced_provider_gets_advice_to_shut_down_other_members(verb: Verb) -> None:
+    assert verb.run("-dry-run") == 0
+    assert "No --provider is configured, so DNS is not updated." in verb.out
+    zones = ["-file-dir", str(verb.raft_dir), "-file-shared"]
+    assert verb.run("-dry-run", "-provider", "file", *zones) == 0
+    assert "Provider file has no fencing" in verb.out
+    assert "shut the other members down first" in verb.out
+    key = verb.raft_dir / "key"
+    key.write_text('key "k" { algorithm hmac-sha256; secret "c2VjcmV0c2VjcmV0c2VjcmV0"; };')
+    key.chmod(0o600)
+    bind = ["-provider", "bind", "-owner-id", "o", "-bind-key-file", str(key)]
+    bind += ["-bind-server", "127.0.0.1"]
+    assert verb.run("-dry-run", *bind) == 0
+    assert "After that, the provider (bind) rejects their writes" in verb.out
+    assert verb.run("-dry-run", *bind, "-bind-ownership=false") == 0
+    assert "Provider bind has no fencing" in verb.out
+
+
+def test_recover_warns_if_the_lost_members_are_needed_as_agents(verb: Verb) -> None:
+    assert verb.run(*BOTH, "-agent", "a", "-agent", "b", "-agent", "c") == 0
+    assert "Failover needs reports from 2 of the agents listed in `agents` (a, b, c)." in verb.out
+
+
+def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Captured) -> None:
+    guide = (ROOT / "docs" / "operations/disaster-recovery.md").read_text()
+    [block] = re.findall(r"-dry-run\n +```\n +```\n(.+?)\n +```\n", guide, re.DOTALL)
+    shown = textwrap.dedent(block).replace("/var/lib/dnslb", str(tmp_path))
+    (tmp_path / "fra-1").mkdir()
+    journal = RaftLog(SqliteStore(tmp_path / "fra-1"))
+    members = [
+        RaftServer(f"fra-{i}", f"10.0.0.{i}:3648", "voter", journal.incarnation) for i in (1, 2, 3)
+    ]
+    journal.append(
+        bootstrap_entry(RaftConfiguration("9836ed468481e2c0", 1_795_629_323, tuple(members)))
+    )
+    journal.append(*(RaftEntry(regular_command(b"x", 1), index, 3) for index in range(3, 13)))
+    journal.set_term(3, "fra-1")
+    journal.set_commit(11)
+    journal.sync()
+    journal.close()
+    where = ["-instance-id", "fra-1", "-raft-dir", str(tmp_path), "-raft-insecure"]
+    flags = ["-election", "raft", "-raft-address", "10.0.0.1:3648", *where]
+    assert run(["raft", "recover", "-dry-run", *flags]) == 0
+    assert capsys.readouterr().out.startswith(f"{shown}\n")
+
+
+# --------------------------------------------------------------------------- what it refuses
+
+
+def test_running_member_is_refused(verb: Verb) -> None:
+    before = read(verb.raft_dir)
+    with StateDirectory(verb.raft_dir / "a"):
+        assert verb.run(*BOTH) == 1
+    assert "in use by process" in verb.err
+    assert "Only a stopped member can be recovered. Nothing was changed." in verb.err
+    store = SqliteStore(verb.raft_dir / "a")
+    assert verb.run(*BOTH) == 1
+    assert "in use by another process; stop that dnslb first" in verb.err
+    store.close()
+    assert read(verb.raft_dir) == before
+
+
+@pytest.mark.parametrize(
+    ("argv", "told"),
+    [
+        (
+            ("--dead", "b", "--dead", "x"),
+            "--dead 'x': no such member. The members other than a are b, c",
+        ),
+        (("--dead", "a", *BOTH), "--dead a: this is the member being recovered"),
+        (("--dead",), "--dead needs a value"),
+        (("--dead=",), "--dead needs a value"),
+        (("b", *BOTH), "unexpected argument 'b'"),
+        (("--yes", *BOTH), "unknown flag '--yes'"),
+    ],
+)
+def test_invalid_arguments_change_nothing(verb: Verb, argv: tuple[str, ...], told: str) -> None:
+    before = read(verb.raft_dir)
+    assert verb.run(*argv) == 1
+    assert told in verb.err
+    assert read(verb.raft_dir) == before
+
+
+def test_other_elections_and_subcommands_are_refused(capsys: Captured) -> None:
+    assert run(["raft", "recover", "-election", "singleton", "-instance-id", "a"]) == 1
+    assert "raft recover requires --election raft, not singleton" in capsys.readouterr().err
+    assert run(["raft", "add_voter", "b"]) == 1
+    assert "'dnslb raft' has no subcommand 'add_voter'" in capsys.readouterr().err
+    assert run(["raft"]) == 0
+    assert "usage: dnslb raft recover" in capsys.readouterr().out
+
+
+def test_directory_that_is_not_a_member_store_is_refused(verb: Verb) -> None:
+    assert verb.run(*BOTH, one="z") == 1
+    assert "there is no raft.sqlite. Check --raft-dir and --instance-id." in verb.err
+    assert not (verb.raft_dir / "z").exists()
+    other = verb.raft_dir / "z"
+    other.mkdir()
+    database = sqlite3.connect(other / DATABASE_NAME)
+    database.execute("create table theirs (x)")
+    database.close()
+    before = (other / DATABASE_NAME).read_bytes()
+    assert verb.run(*BOTH, one="z") == 1
+    assert "was not written by dnslb" in verb.err
+    (other / DATABASE_NAME).write_bytes(b"")
+    assert verb.run(*BOTH, one="z") == 1
+    assert [one.name for one in other.iterdir()] == [DATABASE_NAME]
+    assert (other / DATABASE_NAME).read_bytes() == b""
+    (other / DATABASE_NAME).write_bytes(before)
+    shutil.copytree(verb.raft_dir / "a", verb.raft_dir / "y")
+    assert verb.run(*BOTH, one="y") == 1
+    assert (
+        "y is not a member of the cluster stored in this state directory (members: a, b, c)"
+        in verb.err
+    )
+
+
+def test_a_damaged_store_is_refused_with_advice(verb: Verb) -> None:
+    (verb.raft_dir / "a" / DATABASE_NAME).write_bytes(b"not a database" * 1000)
+    assert verb.run(*BOTH) == 1
+    assert "is damaged" in verb.err
+
+
+def test_a_log_of_two_clusters_is_refused(verb: Verb) -> None:
+    store = SqliteStore(verb.raft_dir / "a")
+    stored = store.load()
+    other = RaftConfiguration("c2", 9, (RaftServer("a", "127.0.0.1:3648", "voter", "aa"),))
+    second = RaftEntry(bootstrap_entry(other).command, 8, 4)
+    store.commit(
+        WriteBatch(first=1, rewrite_from=8, entries=(second,), hard_state=stored.hard_state)
+    )
+    store.close()
+    assert verb.run(*BOTH) == 1
+    assert (
+        "is inconsistent: this directory belongs to cluster c1, but the log belongs to c2"
+        in verb.err
+    )
+
+
+def test_full_disk_leaves_the_old_state_intact(raft_dir: Path) -> None:
+    """The system refuses to let a file grow, as a full disk does."""
+    program = "import sys; from dnslb.cli.main import run; sys.exit(run(sys.argv[1:]))"
+    where = ["-instance-id", "a", "-raft-address", "127.0.0.1:3648", "-raft-dir", str(raft_dir)]
+    # Without -B, the file size limit would truncate .pyc files and break later imports.
+    command = [sys.executable, "-Bc", program, "raft", "recover", "-election", "raft", *where]
+    old = read(raft_dir)
+    done = subprocess.run(
+        [*command, *BOTH],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=PATIENCE_S,
+        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (4096, 4096)),
+    )
+    assert done.returncode == 1
+    assert "cannot be written" in done.stderr
+    assert "was not applied. Free up space" in done.stderr
+    assert "the only member" not in done.stdout
+    assert state_of(raft_dir, old) == "old"
+
+
+# ----------------------------------------------------------------------------------- kill -9
+
+
+def state_of(raft_dir: Path, old: StoredMember) -> str:
+    """ "old" or "new"; anything else fails. A start finds a journal in both."""
+    stored = read(raft_dir)
+    RaftLog(SqliteStore(raft_dir / "a")).close()
+    if stored == old:
+        return "old"
+    assert stored.hard_state.cluster_id not in ("", "c1")
+    assert stored.incarnation != old.incarnation
+    assert (stored.hard_state.commit, len(stored.entries)) == (8, 8)
+    return "new"
+
+
+def test_kill_9_at_any_step_leaves_the_old_or_the_new_state(raft_dir: Path) -> None:
+    line = [sys.executable, "-m", "tests.cli.raft.killed_recovery", str(raft_dir)]
+    done = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=True, timeout=120)
+    old = read(raft_dir)
+    *killed, last = done.stdout.splitlines()
+    assert last.endswith(" 0")
+    assert all(one.endswith(" killed") for one in killed)
+    # begin, delete, eight entries, facts, commit; and after them all.
+    assert len(killed) == 13
+    after = raft_dir.with_name(f"raft-{len(killed)}")
+    torn = raft_dir.with_name("torn")
+    # A write that the power cut off: any beginning of what the transaction wrote, with a cut in
+    # each of its frames (a page of 4096 bytes and a header).
+    wal = (after / "a" / f"{DATABASE_NAME}-wal").read_bytes()
+    seen = set()
+    for length in (*range(0, len(wal), 4096), len(wal) - 1, len(wal)):
+        shutil.copytree(after, torn, dirs_exist_ok=True)
+        (torn / "a" / f"{DATABASE_NAME}-wal").write_bytes(wal[:length])
+        seen.add(state_of(torn, old))
+        shutil.rmtree(torn)
+    assert seen == {"old", "new"}
+    for cut in range(1, len(killed)):
+        assert state_of(raft_dir.with_name(f"raft-{cut}"), old) == "old"
+    assert state_of(after, old) == "new"
+    assert state_of(raft_dir.with_name(f"raft-{len(killed) + 1}"), old) == "new"

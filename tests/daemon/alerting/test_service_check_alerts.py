@@ -1,0 +1,68 @@
+"""Notices and warnings about service checks that pass, but see too little or harm the server."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
+
+from dnslb.cli.check.endpoints import check_endpoints_once
+from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckNotices
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.service_protocols import POSTGRES_POOLER
+from dnslb.model.votes.health import UP, Report
+from dnslb.ports import Alerts
+from tests.sources.prober import endpoints
+from tests.sources.prober.checks.services.test_services import MYSQL_GREETING, postgres_server
+
+
+def test_notice_lasts_while_any_agent_only_connects() -> None:
+    alerts = Mock(Alerts)
+    notices, agents = ServiceCheckNotices(alerts), ("a", "b")
+    monitors = MonitorList((Monitor("tcp", "192.0.2.1", 6379, service="redis"),))
+    limited = Report(
+        agent="a",
+        monitors=monitors,
+        votes=bytes([UP]),
+        reasons={0: Reason("connect-only")},
+        arrived_mono=0.0,
+        arrived_wall=0.0,
+    )
+    notices.add_report(limited, agents)
+    severity, kind, _, sentence, _ = alerts.put.call_args.args
+    assert (severity, kind) == ("info", "connect-only")
+    assert "redis://192.0.2.1:6379" in sentence
+    alerts.reset_mock()
+    notices.add_report(replace(limited, agent="b", reasons={}), agents)
+    assert not alerts.mock_calls
+    notices.add_report(replace(limited, reasons={}), agents)
+    alerts.clear.assert_any_call("connect-only")
+
+
+async def test_dnslb_check_warns_of_a_plain_tcp_check_on_mysql() -> None:
+    async with endpoints.serving(lambda stream: stream.send_all(MYSQL_GREETING)) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port)
+        lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
+        (notice,) = (await check_endpoints_once([lb])).notices
+    assert notice.sentence.endswith(f"never logs in, so use mysql://127.0.0.1:{port}")
+
+
+async def test_dnslb_check_does_not_count_a_closed_connection_as_healthy() -> None:
+    async with endpoints.serving(endpoints.hang_up) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port, service="redis")
+        lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
+        summary = await check_endpoints_once([lb])
+    assert (summary.living, summary.connect_only, summary.tried) == (0, 1, 1)
+
+
+@pytest.mark.parametrize("is_pooler", [True, False])
+async def test_dnslb_check_warns_of_a_postgres_pooler(is_pooler: bool) -> None:
+    async with endpoints.serving(postgres_server(is_pooler=is_pooler)) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port, service="postgres", timeout_s=9)
+        lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
+        notices = (await check_endpoints_once([lb])).notices
+    assert [one.sentence for one in notices] == [POSTGRES_POOLER] * is_pooler

@@ -1,0 +1,98 @@
+"""The coordinator of a replica, wired as its configuration says; nothing is asked of any server."""
+
+from __future__ import annotations
+
+import secrets
+from pathlib import Path
+
+import pytest
+
+from dnslb.control.metrics.families import Counters
+from dnslb.daemon.coordinators.kubernetes import KubernetesCoordinator
+from dnslb.election.interfaces import DaemonServices
+from dnslb.errors import CommandRefused, ConfigError
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.net.clock import FakeClock
+from tests.config.loading import Loader
+from tests.election.kubernetes.elector_harness import Board, Workers
+from tests.election.kubernetes.lease_steps import foreign
+
+K8S = ["-election=k8s", "-instance-id=dnslb-0", "-k8s-lock-namespace=dns", "-owner-id=ours"]
+DRAIN = Command("drain", ("192.0.2.1",), "root", reason="x")
+
+
+def coordinator_of(loader: Loader, board: Board, *more: str) -> KubernetesCoordinator:
+    async def perform(command: Command, timeout_s: float) -> CommandReply:
+        return CommandReply(True, (f"done: {command.kind}",))
+
+    async def read(path: str, parameters: object) -> bytes:
+        raise AssertionError("nobody asks")
+
+    around = DaemonServices(
+        Workers(),
+        perform,
+        read,
+        stop=lambda: None,
+        note=lambda kind, message, **fields: None,
+        alerts=board,
+        voters=lambda voters: None,
+        agreed=lambda digest: None,
+    )
+    config = loader.load(argv=[*K8S, *more])
+    return KubernetesCoordinator(config, FakeClock(), Counters(), around)
+
+
+async def test_timings_and_names_are_those_of_the_configuration(
+    loader: Loader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(secrets, "token_hex", lambda size: "9f" * size)
+    timings = ("-k8s-lease-duration=30", "-k8s-renew-deadline=15", "-k8s-retry-period=5")
+    coordinator = coordinator_of(loader, Board(), *timings)
+    contest = coordinator.elector._contest
+    assert contest.identity == f"dnslb-0_{'9f' * 8}"
+    assert (contest.timing.duration_s, contest.timing.deadline_s, contest.timing.retry_s) == (
+        30,
+        15.0,
+        5.0,
+    )
+    assert coordinator._client.namespace == "dns"
+    assert coordinator.cluster.view().role == "candidate"
+
+
+async def test_replica_that_gave_up_the_lease_is_no_successor(loader: Loader) -> None:
+    coordinator = coordinator_of(loader, Board())
+    assert coordinator.could_lead
+    await coordinator.leave(clean=True)
+    assert not coordinator.could_lead
+
+
+async def test_dry_run_stays_standby_instead_of_candidate(loader: Loader) -> None:
+    assert coordinator_of(loader, Board(), "-dry-run").cluster.view().role == "standby"
+
+
+async def test_command_is_refused_with_name_of_other_lease_holder(loader: Loader) -> None:
+    coordinator = coordinator_of(loader, Board())
+    assert (await coordinator.perform(DRAIN, 1.0)).sentences == ("done: drain",)
+    now = FakeClock().now()
+    coordinator.elector._contest.on_read(foreign(holderIdentity="dnslb-1_77"), now)
+    with pytest.raises(CommandRefused, match="kubectl exec -n dns dnslb-1 -- dnslbctl"):
+        await coordinator.perform(DRAIN, 1.0)
+
+
+@pytest.mark.parametrize(
+    ("agents", "alone"), [((), True), (("-agent=dnslb-0",), True), (("-agent=a,b,c",), False)]
+)
+def test_replica_that_is_the_only_agent_raises_alert(
+    loader: Loader, agents: tuple[str, ...], alone: bool
+) -> None:
+    board = Board()
+    coordinator = coordinator_of(loader, board, *agents)
+    coordinator.reload(coordinator._config)
+    assert ("decides-alone" in board.rows) is alone
+
+
+async def test_invalid_kubeconfig_fails_startup(loader: Loader, tmp_path: Path) -> None:
+    (tmp_path / "kubeconfig").write_text("clusters: 7")
+    coordinator = coordinator_of(loader, Board(), f"-k8s-kubeconfig={tmp_path / 'kubeconfig'}")
+    with pytest.raises(ConfigError, match=r"kubeconfig .* cannot be used"):
+        await coordinator.open()

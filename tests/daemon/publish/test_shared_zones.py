@@ -1,0 +1,84 @@
+"""Providers that keep the same zone, by intention or by mistake."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+import pytest
+import trio
+import trio.testing
+
+from dnslb.daemon.publish.provider_name_mapping import DuplicateZoneFence, with_name_mapping
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
+from dnslb.errors import ProviderRefusal, ProviderTemporary
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.election.lease import FencingToken, Takeover
+from tests.daemon.publish.test_known_markers import OURS, Marker
+from tests.doubles.memory_provider import MemoryProvider
+
+NEXT = FencingToken("owner", 100, 4, "n1")
+
+
+def fences(*markers: Marker) -> list[DuplicateZoneFence]:
+    looks = defaultdict[str, trio.Lock](trio.Lock)
+    return [DuplicateZoneFence(marker, looks, lambda zone: True, {}) for marker in markers]
+
+
+async def test_of_two_providers_that_lead_to_one_zone_only_one_writes() -> None:
+    marker = Marker(None)
+    refused: list[str] = []
+
+    async def take(fence: DuplicateZoneFence, zone: str, token: FencingToken) -> None:
+        try:
+            await fence.take(zone, token)
+        except ProviderRefusal:
+            refused.append(zone)
+
+    one, other = fences(marker, marker)
+    for token in (OURS, NEXT):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(take, one, "z", token)
+            nursery.start_soon(take, other, "z@b", token)
+    assert len(refused) == 2
+    assert len(set(refused)) == 1
+
+
+async def test_two_zones_of_one_name_are_both_taken_also_after_a_lost_answer() -> None:
+    class Lossy(Marker):
+        async def take(
+            self, zone: str, token: FencingToken, how: Takeover = Takeover()
+        ) -> tuple[str, ...]:
+            await super().take(zone, token)
+            if len(self.told) == 1:
+                raise TimeoutError
+            return ()
+
+    markers = Marker(None), Lossy(None)
+    one, other = fences(*markers)
+    await one.take("z", OURS)
+    with pytest.raises(TimeoutError):
+        await other.take("z@b", OURS)
+    await other.take("z@b", OURS)
+    assert [marker.held for marker in markers] == [OURS, OURS]
+
+
+async def test_our_own_marker_from_before_a_reload_is_no_sign_of_another_provider() -> None:
+    marker, looks, known = Marker(None), defaultdict[str, trio.Lock](trio.Lock), dict[str, bool]()
+    await DuplicateZoneFence(marker, looks, lambda zone: False, known).take("z", OURS)
+    await DuplicateZoneFence(marker, looks, lambda zone: True, known).take("z@a", OURS)
+    assert len(marker.told) == 2
+
+
+async def test_removed_provider_finishes_its_write_and_starts_no_more() -> None:
+    publication = with_name_mapping(ProviderBundle(MemoryProvider({"example.org": ()})), "a")
+    key = RRsetKey("www.example.org@a", "A")
+    change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
+    write = await publication.provider.prepare(Plan("example.org@a", (change,), 4), OURS)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(publication.end_requests)
+        await trio.testing.wait_all_tasks_blocked()
+        with pytest.raises(ProviderTemporary):
+            await publication.provider.find_zone(key.name)
+        await write.send()
+        assert nursery.child_tasks
+        await write.aclose()

@@ -1,0 +1,574 @@
+"""Zone workers and the lease gate: what is sent, what is not, and how each end is told."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import replace, replace as changed
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from dnslb.daemon.publish.zone_worker import (
+    MARGIN_S,
+    PREPARE_S_MAX,
+    READ_S_MAX,
+    SEND_S_MAX,
+    JobLimiters,
+)
+from dnslb.decide.events_and_actions import ReadZone, WriteEnded, ZoneRead
+from dnslb.errors import (
+    FenceLost,
+    OutcomeUnknown,
+    ProviderConflict,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
+from dnslb.model.dns.records import (
+    Capabilities,
+    Change,
+    Failure,
+    Plan,
+    Rollback,
+    RRset,
+    RRsetKey,
+    WriteReceipt,
+)
+from dnslb.model.election.lease import Lease
+from dnslb.model.operator_commands import Pause
+from tests.daemon.publish.zone_worker_harness import OTHERS, Bench, bench
+from tests.daemon.sample_data import ZONE, change, lease, plan
+from tests.doubles.zone_provider import ScriptedProvider
+
+
+async def test_read_request_yields_zone_read_event(autojump_clock: MockClock) -> None:
+    async with bench() as b:
+        b.worker.read_nowait(ReadZone(ZONE, frozenset({"www.example.org"}), scan=True))
+        await trio.sleep(1)
+        (event,) = b.told
+        assert b.provider.calls == [f"scan {ZONE}"]
+        assert isinstance(event, ZoneRead)
+        assert event.outcome.zone == ZONE
+        assert not isinstance(event.outcome.result, Failure)
+        assert event.outcome.result.names == {"www.example.org"}
+
+
+async def test_a_failed_read_is_a_failure_with_jitter_and_never_empty(
+    autojump_clock: MockClock,
+) -> None:
+    provider = ScriptedProvider(read_s=2.0)
+    provider.read_errors.append(ProviderTemporary("the server is busy", 7.0))
+    async with bench(provider) as b:
+        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        await trio.sleep(5)
+        (event,) = b.told
+        assert isinstance(event, ZoneRead)
+        assert event.outcome.result == Failure("temporary", "the server is busy", 7.0, 0.25)
+
+
+async def test_hung_read_times_out(autojump_clock: MockClock) -> None:
+    async with bench(ScriptedProvider(read_s=10_000)) as b:
+        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        await trio.sleep(READ_S_MAX + 1)
+        (event,) = b.told
+        assert isinstance(event, ZoneRead)
+        assert isinstance(event.outcome.result, Failure)
+        assert event.outcome.result.kind == "temporary"
+
+
+async def test_waiting_for_rate_limit_does_not_count_as_timeout(
+    autojump_clock: MockClock,
+) -> None:
+    """With a thousand zones it takes minutes until it is a zone's turn."""
+    slow = ScriptedProvider(Capabilities(calls_per_s=2.5), read_s=1200.0, prepare_s=1200.0)
+    async with bench(slow) as b:
+        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        b.worker.apply_nowait(plan())
+        await trio.sleep(2500)
+        read, written = b.told
+        assert isinstance(read, ZoneRead)
+        assert not isinstance(read.outcome.result, Failure)
+        assert isinstance(written, WriteEnded)
+        assert isinstance(written.outcome.result, WriteReceipt)
+
+
+async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock: MockClock) -> None:
+    """A reading of thousands of zones takes minutes, and so does a write to all of them."""
+    slow = ScriptedProvider(read_s=READ_S_MAX / 2, prepare_s=PREPARE_S_MAX / 2)
+    async with bench(slow, turns=JobLimiters(1)) as b:
+        for worker in b.others:
+            worker.read_nowait(ReadZone(ZONE, frozenset()))
+        await trio.sleep(OTHERS * READ_S_MAX)
+        for worker in b.others:
+            worker.apply_nowait(plan())
+        await trio.sleep(OTHERS * PREPARE_S_MAX)
+        readings = [event.outcome.result for event in b.told if isinstance(event, ZoneRead)]
+        assert len(readings) == len(b.results) == OTHERS
+        assert not any(isinstance(result, Failure) for result in (*readings, *b.results))
+
+
+async def test_write_takes_priority_over_queued_reads(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(ScriptedProvider(read_s=5.0), turns=JobLimiters(1)) as b:
+        for worker in b.others:
+            worker.read_nowait(ReadZone(ZONE, frozenset()))
+        await trio.sleep(1)
+        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        await trio.sleep(1)
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        assert b.provider.sent == [plan()]
+        assert [type(event) for event in b.told] == [WriteEnded]
+        await trio.sleep(100)
+        assert [type(event) for event in b.told] == [WriteEnded, *[ZoneRead] * (OTHERS + 1)]
+
+
+async def test_a_withdrawal_does_not_wait_for_additions(autojump_clock: MockClock) -> None:
+    adding = change()
+    leaving = replace(adding, before=replace(adding.after, values=("198.51.100.9",)))
+    async with bench(ScriptedProvider(send_s=5.0), turns=JobLimiters(1)) as b:
+        for worker in b.others:
+            worker.apply_nowait(plan(adding))
+        await trio.sleep(1)
+        b.worker.apply_nowait(plan(leaving))
+        await trio.sleep(6)
+        assert plan(leaving) in b.provider.sent
+
+
+async def test_a_plan_that_waits_for_others_can_be_replaced_and_recalled(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(ScriptedProvider(send_s=5.0), turns=JobLimiters(1)) as b:
+        b.others[0].apply_nowait(plan())
+        await trio.sleep(1)
+        newer, newest = plan(change("a.example.org")), plan(change("b.example.org"))
+        for one in (newer, newest):
+            b.worker.apply_nowait(one)
+            await trio.sleep(1)
+        b.others[1].apply_nowait(newer)
+        await trio.sleep(1)
+        b.others[1].recall_nowait()
+        await trio.sleep(100)
+        assert b.provider.sent == [plan(), newest]
+        assert sum(isinstance(result, Failure) for result in b.results) == 2
+
+
+async def test_a_plan_that_waited_long_gives_way_to_a_newer_one(autojump_clock: MockClock) -> None:
+    slow = ScriptedProvider(Capabilities(calls_per_s=2.5), prepare_s=PREPARE_S_MAX + 1)
+    async with bench(slow) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        newer = plan(change("api.example.org"))
+        b.worker.apply_nowait(newer)
+        await trio.sleep(200)
+        assert b.provider.sent == [newer]
+        assert isinstance(b.results[0], Failure)
+        assert b.results[0].kind == "gated"
+
+
+async def test_a_write_is_prepared_then_sent_under_the_token_of_the_lease(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(ScriptedProvider(send_s=2.0)) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(5)
+        assert b.provider.calls == ["prepare example.org", "send example.org"]
+        assert b.provider.tokens == [lease().token]
+        assert b.provider.closed == 1
+        (event,) = b.told
+        assert isinstance(event, WriteEnded)
+        assert isinstance(event.outcome.result, WriteReceipt)
+        assert event.outcome.plan == plan()
+        assert event.outcome.took_s == pytest.approx(2.0)
+        assert b.gate.under_way == 0
+
+
+async def test_nothing_runs_between_the_gate_and_the_send(autojump_clock: MockClock) -> None:
+    """Another task that is ready to run does not get its turn between them."""
+    order: list[str] = []
+    provider = ScriptedProvider()
+    async with bench(provider) as b:
+
+        async def other() -> None:
+            order.append("another task")
+
+        async with trio.open_nursery() as nursery:
+            provider.before_gate = lambda: nursery.start_soon(other)
+            provider.on_send = lambda: order.append("send")
+            b.worker.apply_nowait(plan())
+            await trio.sleep(1)
+        assert order == ["send", "another task"]
+
+
+@pytest.mark.parametrize("prepare_s", [0.0, 5.0])
+async def test_a_recalled_plan_is_not_sent(autojump_clock: MockClock, prepare_s: float) -> None:
+    """Whether it waits behind something else or is being prepared."""
+    async with bench(ScriptedProvider(prepare_s=prepare_s, read_s=2.0)) as b:
+        if not prepare_s:
+            b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        b.worker.recall_nowait()
+        await trio.sleep(10)
+        assert b.failure.kind == "gated"
+        assert b.provider.sent == []
+        b.worker.apply_nowait(plan())
+        await trio.sleep(10)
+        assert b.provider.sent == [plan()]
+
+
+async def test_newer_plan_replaces_queued_plan_and_both_get_results(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(ScriptedProvider(send_s=3.0)) as b:
+        first, second, third = (plan(change(f"{n}.example.org")) for n in "abc")
+        b.worker.apply_nowait(first)
+        await trio.sleep(1)
+        b.worker.apply_nowait(second)
+        b.worker.apply_nowait(third)
+        await trio.sleep(20)
+        assert b.provider.sent == [first, third]
+        ended = [e.outcome for e in b.told if isinstance(e, WriteEnded)]
+        assert [outcome.plan for outcome in ended] == [second, first, third]
+        assert ended[0].result == Failure("gated", "replaced by a newer plan")
+        assert all(isinstance(outcome.result, WriteReceipt) for outcome in ended[1:])
+
+
+async def test_plan_outdated_by_previous_write_is_not_sent(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(ScriptedProvider(send_s=3.0)) as b:
+        b.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
+        await trio.sleep(1)
+        b.worker.apply_nowait(plan(change("a.example.org", "192.0.2.2"), change("b.example.org")))
+        await trio.sleep(20)
+        assert b.provider.calls == ["prepare example.org", "send example.org"]
+        assert isinstance(b.results[0], WriteReceipt)
+        assert b.results[1] == Failure(
+            "gated",
+            "not sent: another write changed the records first, "
+            "so this update will be planned again",
+        )
+
+
+async def test_plan_unaffected_by_previous_write_is_sent(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(ScriptedProvider(send_s=3.0)) as b:
+        outdated = plan(change("a.example.org", "192.0.2.2"))
+        b.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
+        await trio.sleep(1)
+        b.worker.apply_nowait(plan(change("b.example.org")))
+        await trio.sleep(20)
+        assert len(b.provider.sent) == 2
+        # Nor is one dropped after a write that did not take place.
+        b.provider.send_errors.append(ProviderTemporary("later"))
+        b.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
+        await trio.sleep(1)
+        b.worker.apply_nowait(outdated)
+        await trio.sleep(20)
+        assert b.provider.sent[-1] == outdated
+
+
+async def test_reads_and_writes_happen_in_sequence(autojump_clock: MockClock) -> None:
+    async with bench(ScriptedProvider(send_s=1.0, read_s=1.0)) as b:
+        b.worker.apply_nowait(plan())
+        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        b.worker.apply_nowait(plan(change("b.example.org")))
+        await trio.sleep(0.5)
+        assert b.provider.calls == ["read example.org"]
+        await trio.sleep(10)
+        assert [call.split()[0] for call in b.provider.calls] == ["read", "prepare", "send"]
+
+
+async def test_reads_wait_for_the_write_under_way(autojump_clock: MockClock) -> None:
+    async with bench(ScriptedProvider(send_s=1.0)) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(0.5)
+        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        await trio.sleep(10)
+        assert [type(event) for event in b.told] == [WriteEnded, ZoneRead]
+
+
+@pytest.mark.parametrize(
+    ("error", "kind", "retry_after_s"),
+    [
+        (ProviderTemporary("later", 30.0), "temporary", 30.0),
+        (ProviderRefusal("never"), "refused", None),
+        (ProviderConflict("changed"), "conflict", None),
+        (OutcomeUnknown("no answer"), "unknown", None),
+        (FenceLost("another"), "fenced", None),
+    ],
+)
+@pytest.mark.parametrize("step", ["prepare", "send"])
+async def test_provider_errors_map_to_failure_kinds(
+    autojump_clock: MockClock,
+    step: str,
+    error: ProviderError,
+    kind: str,
+    retry_after_s: float | None,
+) -> None:
+    provider = ScriptedProvider(Capabilities(refused_s_max=9.0))
+    getattr(provider, f"{step}_errors").append(error)
+    async with bench(provider) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        assert b.failure == Failure(b.failure.kind, str(error), retry_after_s, 0.25, 9.0)
+        assert b.failure.kind == kind
+        assert provider.closed == (1 if step == "send" else 0)
+
+
+async def test_preparing_that_hangs_ends_as_temporary_since_nothing_was_sent(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(ScriptedProvider(prepare_s=10_000)) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(PREPARE_S_MAX + 1)
+        assert b.failure.kind == "temporary"
+        assert b.provider.sent == []
+
+
+async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> None:
+    """However long the preparing took: it may have been done."""
+    async with bench(ScriptedProvider(prepare_s=PREPARE_S_MAX - 1, send_s=10_000)) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(PREPARE_S_MAX + SEND_S_MAX)
+        assert b.failure.kind == "unknown"
+        assert b.provider.closed == 1
+
+
+# -------------------------------------------------------------------------------- the gate
+
+
+@pytest.mark.parametrize(
+    "close",
+    [
+        lambda b: b.gate.set_lease(None),
+        lambda b: b.gate.set_lease(lease(term=1)),
+        lambda b: b.gate.set_lease(lease(nonce="n2")),
+        lambda b: b.gate.set_lease(lease(until_boot=b.clock.now().boot + MARGIN_S / 2)),
+        lambda b: setattr(b.gate, "closed", "stopping"),
+        lambda b: b.pauses.update({"": Pause("", "why", "me", 0.0)}),
+        lambda b: b.pauses.update({ZONE: Pause(ZONE, "why", "me", 0.0)}),
+        lambda b: b.pauses.update({"www.example.org": Pause("www.example.org", "why", "me", 0)}),
+    ],
+    ids=["lost", "term", "nonce", "margin", "closed", "paused", "zone paused", "lb paused"],
+)
+@pytest.mark.parametrize("when", ["before it is prepared", "while it is prepared"])
+async def test_closed_gate_prevents_sending(
+    autojump_clock: MockClock, close: Callable[[Bench], None], when: str
+) -> None:
+    async with bench() as b:
+        if when.startswith("while"):
+            b.provider.before_gate = lambda: close(b)
+        else:
+            close(b)
+            if b.gate.lease is not None and b.gate.lease.token.nonce == "n2":
+                # Taken before anything was prepared, the new token is simply the one in force.
+                b.worker.apply_nowait(plan())
+                await trio.sleep(1)
+                assert len(b.provider.sent) == 1
+                return
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        assert b.provider.sent == []
+        assert b.failure.kind == "gated"
+        assert b.failure.sentence
+        assert b.provider.closed == (1 if when.startswith("while") else 0)
+
+
+async def test_system_suspend_expires_lease_before_send(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench() as b:
+        b.gate.set_lease(lease(until_boot=b.clock.now().boot + 5))
+        b.provider.before_gate = lambda: b.clock.suspend(10)
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        assert b.provider.sent == []
+        assert b.failure.kind == "gated"
+
+
+async def test_pause_of_another_name_does_not_block_write(autojump_clock: MockClock) -> None:
+    async with bench() as b:
+        b.pauses["api.example.org"] = Pause("api.example.org", "why", "me", 0.0)
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        assert len(b.provider.sent) == 1
+
+
+async def test_a_write_under_way_ends_with_the_lease_less_the_margin(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(ScriptedProvider(send_s=100)) as b:
+        began = b.clock.now()
+        b.gate.set_lease(lease(until_boot=began.boot + 4))
+        b.worker.apply_nowait(plan())
+        await trio.sleep(4 - MARGIN_S - 0.01)
+        assert b.told == []
+        await trio.sleep(0.02)
+        assert b.failure.kind == "unknown"
+
+
+async def test_a_prolonged_lease_prolongs_the_write_but_not_beyond_its_own_limit(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(ScriptedProvider(send_s=10_000)) as b:
+        began = b.clock.now()
+        b.gate.set_lease(lease(until_boot=began.boot + 4))
+        b.worker.apply_nowait(plan())
+        await trio.sleep(2)
+        b.gate.set_lease(lease(until_boot=began.boot + 1000))
+        await trio.sleep(10)
+        assert b.told == []
+        await trio.sleep(SEND_S_MAX)
+        assert b.failure.kind == "unknown"
+
+
+@pytest.mark.parametrize("after", [None, lease(nonce="n2")])
+async def test_a_lost_lease_ends_the_write_at_once(
+    autojump_clock: MockClock, after: Lease | None
+) -> None:
+    async with bench(ScriptedProvider(send_s=10)) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        assert b.gate.under_way == 1
+        b.gate.set_lease(after)
+        await b.gate.wait_idle()
+        await trio.testing.wait_all_tasks_blocked()
+        assert b.failure.kind == "unknown"
+
+
+async def test_stopping_waits_for_the_write_or_cuts_it_off(autojump_clock: MockClock) -> None:
+    async with bench(ScriptedProvider(send_s=10)) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        b.gate.closed = "stopping"
+        with trio.move_on_after(2) as patience:
+            await b.gate.wait_idle()
+        assert patience.cancelled_caught
+        b.gate.cancel_all()
+        with trio.fail_after(1):
+            await b.gate.wait_idle()
+
+
+# ------------------------------------------------------------------------------- in parts
+
+
+def small_batches(**errors: list[ProviderError | None]) -> ScriptedProvider:
+    provider = ScriptedProvider(capabilities=Capabilities(batch_max=2))
+    for name, values in errors.items():
+        getattr(provider, name).extend(values)
+    return provider
+
+
+FIVE = tuple(change(f"{n}.example.org") for n in "abcde")
+
+
+async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(small_batches()) as b:
+        b.worker.apply_nowait(plan(*FIVE, basis="as read"))
+        await trio.sleep(1)
+        assert [part.changes for part in b.provider.sent] == [FIVE[:2], FIVE[2:4], FIVE[4:]]
+        bases = [part.basis for part in b.provider.sent]
+        assert bases == ["as read", "after write 1", "after write 2"]
+        (result,) = b.results
+        assert isinstance(result, WriteReceipt)
+        assert [rrset.key.name[0] for rrset in result.rrsets] == list("abcde")
+        assert result.basis == "after write 3"
+
+
+async def test_name_that_changes_address_family_is_not_empty_between_batches(
+    autojump_clock: MockClock,
+) -> None:
+    first, name = FIVE[0], FIVE[1].key.name
+    deleted = replace(FIVE[1], after=None, empties_because="it moves to IPv6")
+    key = RRsetKey(name, "AAAA")
+    added = Change(key, None, RRset(key, 60, ("2001:db8::1",)), "a test", "health")
+    async with bench(small_batches()) as b:
+        b.worker.apply_nowait(plan(first, deleted, added))
+        await trio.sleep(1)
+        assert [part.changes for part in b.provider.sent] == [(first, added), (deleted,)]
+
+
+async def test_failure_after_first_batch_is_reported_as_partial_write(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(small_batches(send_errors=[None, ProviderRefusal("too much")])) as b:
+        b.worker.apply_nowait(plan(*FIVE))
+        await trio.sleep(1)
+        assert len(b.provider.sent) == 2
+        assert b.failure.kind == "refused"
+        assert b.failure.sentence == (
+            "the update was only partly written (batches completed: 1): too much"
+        )
+
+
+async def test_gate_closing_between_batches_yields_unknown_outcome(
+    autojump_clock: MockClock,
+) -> None:
+    async with bench(small_batches()) as b:
+        b.provider.on_send = lambda: setattr(b.gate, "closed", "stopping")
+        b.worker.apply_nowait(plan(*FIVE))
+        await trio.sleep(1)
+        assert len(b.provider.sent) == 1
+        assert b.failure == changed(b.failure, kind="unknown")
+
+
+def refusing(*names: str) -> Callable[[Plan], Awaitable[Rollback | None]]:
+    """Name servers that do not load a zone with one of ``names``."""
+
+    async def review(written: Plan) -> Rollback | None:
+        undo = [
+            changed(c, before=c.after, after=None, empties_because="refused")
+            for c in written.changes
+            if c.key.name in names
+        ]
+        return Rollback(changed(written, changes=tuple(undo)), "not loaded") if undo else None
+
+    return review
+
+
+async def test_rule_2_6_change_rejected_by_name_servers_is_rolled_back(
+    autojump_clock: MockClock,
+) -> None:
+    good, bad = plan(change("a.example.org")), plan(change("b.example.org"))
+    async with bench(review=refusing("b.example.org")) as b:
+        b.worker.apply_nowait(good)
+        await trio.sleep(1)
+        b.worker.apply_nowait(bad)
+        await trio.sleep(1)
+        assert isinstance(b.results[0], WriteReceipt)
+        assert b.results[1] == Failure("refused", "not loaded", jitter=0.25)
+        assert b.provider.sent[:2] == [good, bad]
+        (undo,) = b.provider.sent[2].changes
+        assert (undo.before, undo.after) == (bad.changes[0].after, None)
+
+
+async def test_rule_2_6_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock) -> None:
+    async def review(written: Plan) -> Rollback | None:
+        b.gate.set_lease(None)
+        return await refusing("www.example.org")(written)
+
+    async with bench(review=review) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(1)
+        assert len(b.provider.sent) == 1
+        assert b.failure.sentence.startswith("not loaded; the rollback failed: not sent")
+
+
+async def test_plan_queued_behind_rejected_plan_is_discarded(
+    autojump_clock: MockClock,
+) -> None:
+    provider = ScriptedProvider(send_s=1.0)
+    async with bench(provider, review=refusing("www.example.org")) as b:
+        b.worker.apply_nowait(plan())
+        await trio.sleep(0.5)
+        b.worker.apply_nowait(plan(change("www.example.org", "192.0.2.1", "192.0.2.2")))
+        await trio.sleep(5)
+        assert [r.kind for r in b.results if isinstance(r, Failure)] == ["refused", "gated"]
+        assert len(provider.sent) == 2  # the first one, and its way back

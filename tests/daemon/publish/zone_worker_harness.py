@@ -1,0 +1,63 @@
+"""A zone worker at work, on a bench where everything that it touches can be steered."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+import trio
+
+from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneWorker
+from dnslb.decide.events_and_actions import Event, WriteEnded
+from dnslb.model.dns.records import Failure, WriteReceipt
+from dnslb.model.operator_commands import Pause
+from dnslb.net.clock import FakeClock
+from tests.daemon.sample_data import ZONE, lease
+from tests.doubles.zone_provider import ScriptedFence, ScriptedProvider
+
+OTHERS = 5
+
+
+@dataclass
+class Bench:
+    """One worker at work, and everything it told; ``others``: beside it, for other zones."""
+
+    provider: ScriptedProvider
+    gate: WriteGate
+    clock: FakeClock
+    worker: ZoneWorker
+    pauses: dict[str, Pause]
+    fence: ScriptedFence
+    told: list[Event] = field(default_factory=list)
+    others: tuple[ZoneWorker, ...] = ()
+
+    @property
+    def results(self) -> list[WriteReceipt | Failure]:
+        return [e.outcome.result for e in self.told if isinstance(e, WriteEnded)]
+
+    @property
+    def failure(self) -> Failure:
+        (result,) = self.results
+        assert isinstance(result, Failure)
+        return result
+
+
+@asynccontextmanager
+async def bench(provider: ScriptedProvider | None = None, **more: Any) -> AsyncIterator[Bench]:
+    """``more``: for `Hands`."""
+    provider = provider or ScriptedProvider()
+    clock, pauses, told = FakeClock(), dict[str, Pause](), list[Event]()
+    gate = WriteGate(clock)
+    gate.pauses = pauses
+    gate.set_lease(lease())
+    fence = ScriptedFence()
+    context = WorkerContext(provider, gate, clock, told.append, lambda: 0.25, fence, **more)
+    worker = ZoneWorker(ZONE, context)
+    others = tuple(ZoneWorker(f"example{i}.org", context) for i in range(OTHERS))
+    async with trio.open_nursery() as nursery:
+        for one in (worker, *others):
+            nursery.start_soon(one.run)
+        yield Bench(provider, gate, clock, worker, pauses, fence, told, others)
+        nursery.cancel_scope.cancel()

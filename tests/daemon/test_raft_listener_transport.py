@@ -1,0 +1,139 @@
+"""Members' streams through the raft address: the door and the wire together, with real TLS."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.cli.certificates.ca import create_ca
+from dnslb.config.config import TlsPaths
+from dnslb.control.metrics.families import Counters
+from dnslb.daemon.listeners import RaftListener
+from dnslb.election.raft.consensus.messages import RequestVote, StaleTermMessage
+from dnslb.election.raft.network import transport
+from dnslb.election.raft.network.handshake import MAGIC, Hello, greeting_frame
+from dnslb.election.raft.network.transport import GREETINGS_EACH_MAX, Transport, dial_tcp
+from dnslb.errors import CommandRefused
+from dnslb.net.clock import wall_s
+from tests.daemon.test_raft_listener import GET, House, ask, config, dial, paths
+from tests.election.raft.memory_network import Driver, identity
+from tests.patience import PATIENCE_S
+
+
+class Member(House):
+    """A door with a wire behind it. ``tells``: who it says that it is."""
+
+    def __init__(self, name: str, tls: TlsPaths | None, tells: str = "") -> None:
+        super().__init__(config(tls))
+        self.door = RaftListener(config(tls), name, Path("/run/dnslb/x.sock"), Counters())
+        self.driver = Driver(identity(tells or name))
+        self.transport = Transport(
+            self.driver,
+            dial=self.door.secured(dial_tcp),
+            prove=self.door.verify_peer,
+            rng=random.Random(7),
+        )
+
+    async def wait_told(self, what: object) -> None:
+        with trio.fail_after(PATIENCE_S):
+            while what not in self.driver.told:  # noqa: ASYNC110  # a double tells nobody
+                await trio.sleep(0.002)
+
+
+@asynccontextmanager
+async def running(*members: Member) -> AsyncIterator[None]:
+    async with trio.open_nursery() as nursery:
+        for member in members:
+            await member.door.open()
+            await nursery.start(member.transport.run)
+            await nursery.start(member.door.serve, member.handlers, member.transport.accept)
+        yield
+        for member in members:
+            member.door.shut()
+        nursery.cancel_scope.cancel()
+    for member in members:
+        await member.door.aclose()
+
+
+@pytest.fixture(scope="module")
+def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("pki")
+    create_ca(directory, 30, wall_s())
+    return directory
+
+
+@pytest.mark.parametrize("secured", [True, False])
+async def test_raft_traffic_and_control_api_share_one_port(pki: Path, secured: bool) -> None:
+    one = Member("fra-1", paths(pki, "fra-1") if secured else None)
+    two = Member("fra-2", paths(pki, "fra-2") if secured else None)
+    async with running(one, two):
+        two.transport.set_peers({"fra-1": one.address})
+        await one.wait_told(("connected", "fra-2"))
+        await two.wait_told(("connected", "fra-1"))
+        one.transport.send("fra-2", StaleTermMessage(3))
+        two.transport.send("fra-1", RequestVote(4, 5, 6))
+        await one.wait_told(("fra-2", RequestVote(4, 5, 6)))
+        await two.wait_told(("fra-1", StaleTermMessage(3)))
+        stream = await (
+            dial(one.address, paths(pki, "viewer", "viewer")) if secured else dial_tcp(one.address)
+        )
+        assert b" 200 " in await ask(stream, GET)
+
+
+async def test_member_cannot_impersonate_another(pki: Path) -> None:
+    one = Member("fra-1", paths(pki, "fra-1"))
+    liar = Member("fra-2", paths(pki, "fra-2"), tells="fra-3")
+    async with running(one, liar):
+        with pytest.raises(CommandRefused, match="is for member 'fra-2', not for 'fra-3'"):
+            await liar.transport.probe("fra-1", one.address)
+        # Nor is anybody believed who answers at another's address.
+        with pytest.raises(
+            CommandRefused, match=r"identity of fra-3 .* cannot be verified.*'fra-2'"
+        ):
+            await one.transport.probe("fra-3", liar.address)
+    [told] = one.driver.sentences()
+    assert "the certificate is for member 'fra-2', not for 'fra-3'" in told
+
+
+async def test_flood_with_another_certificate_does_not_evict_member(
+    pki: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """From one address, as behind a NAT: who greets slowly is evicted by its own kind alone."""
+    # The flood's handshakes may take a slow machine longer than a greeting may take.
+    monkeypatch.setattr(transport, "GREETING_S", PATIENCE_S)
+    one = Member("fra-1", paths(pki, "fra-1"))
+    greeting = MAGIC + greeting_frame(Hello("fra-2", "fra-1", "c1", "ab", 1))
+    async with running(one):
+        slow = await dial(one.address, paths(pki, "fra-2"))
+        await slow.send_all(greeting[:-1])
+        flood = []
+        for _ in range(3 * GREETINGS_EACH_MAX):
+            flood.append(await dial(one.address, paths(pki, "agent", "agent")))
+            await flood[-1].send_all(MAGIC)
+        with trio.fail_after(PATIENCE_S), contextlib.suppress(trio.BrokenResourceError):
+            assert await flood[0].receive_some() == b""
+        await slow.send_all(greeting[-1:])
+        await one.wait_told(("connected", "fra-2"))
+        for stream in (slow, *flood):
+            await trio.aclose_forcefully(stream)
+
+
+async def test_dialing_member_gets_reason_for_tls_rejection(pki: Path, tmp_path: Path) -> None:
+    create_ca(tmp_path, 30, wall_s())
+    one = Member("fra-1", paths(pki, "fra-1"))
+    foreign = paths(tmp_path, "fra-2")
+    two = Member("fra-2", foreign)
+    async with running(one, two):
+        with pytest.raises(CommandRefused, match="the peer's certificate comes"):
+            await two.transport.probe("fra-1", one.address)
+        # Trusting both sides' CA, it gets as far as being refused itself.
+        assert foreign.ca is not None
+        foreign.ca.write_bytes((pki / "ca.crt").read_bytes() + foreign.ca.read_bytes())
+        with pytest.raises(CommandRefused, match="does not trust our CA"):
+            await two.transport.probe("fra-1", one.address)

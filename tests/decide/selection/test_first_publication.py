@@ -1,0 +1,101 @@
+"""The first records of a name: which existing ones are adopted, and what a new name publishes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
+from dnslb.model.dns.records import RRsetKey
+from tests.decide.state.test_discovered_endpoints import WWW, A, B, C, D, find, following
+from tests.decide.world import World, balancer, endpoint, settings
+
+STANDBY = endpoint(f"tcp://{D}:80", priority=1)
+
+
+def written(world: World) -> list[tuple[str, ...]]:
+    return [c.after.values for plan in world.applied for c in plan.changes if c.after]
+
+
+def test_rule_3_3_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None:
+    world = World(settings(balancer(WWW, A, B, ttl=60)))
+    world.publish(WWW, A, B, ttl=3600)
+    world.start().vote_all("up")
+    assert world.records[RRsetKey(WWW, "A")] == (60, (A, B))
+    world.vote_all({B: "down"})
+    assert (world.dns(WWW), world.held()) == ((A,), [])
+
+
+def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> None:
+    world = World(settings(balancer(WWW, A, B, ttl=60)))
+    world.publish(WWW, A, B, ttl=3600)
+    world.start().vote_all("unknown")
+    world.wait(5)
+    assert not world.applied
+
+
+@pytest.mark.parametrize(("before", "is_adopted"), [("up", True), ("unknown", False)])
+def test_rule_3_3_record_is_adopted_if_it_was_desired_before_its_first_read(
+    before: str, is_adopted: bool
+) -> None:
+    world = World(settings(balancer(WWW, A, B, C)))
+    world.publish(WWW, A, B, ttl=3600)
+    world.start(lease=False).vote_all({A: "up", B: "up", C: "down" if is_adopted else before})
+    world.vote_all({B: "down"})
+    world.feed(LeaseChanged(world.lease()))
+    assert world.dns(WWW) == ((A,) if is_adopted else (A, B))
+    assert bool(world.held()) != is_adopted
+
+
+def test_rule_3_3_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
+    world = World(settings(balancer(WWW, A, B)))
+    world.publish(WWW, C)
+    world.start().vote_all("up")
+    world.vote_all({B: "down"})
+    world.publish(WWW, A, B)
+    world.command("sync")
+    assert world.dns(WWW) == (A, B)
+    assert "held-first-contact" in world.kinds()
+
+
+def with_new_name() -> World:
+    """Return a running world whose new name has a standby that is already known to be healthy."""
+    other = balancer("other.example.org", D)
+    world = World(settings(other)).start()
+    world.vote_all("up")
+    world.wait(5)
+    world.applied.clear()
+    world.feed(SettingsChanged(settings(other, balancer(WWW, A, STANDBY))))
+    return world
+
+
+@pytest.mark.parametrize(("primary", "first"), [("up", A), ("down", D)])
+def test_rule_3_3_new_name_waits_for_the_first_result_of_its_primary(
+    primary: str, first: str
+) -> None:
+    world = with_new_name()
+    world.wait(5)
+    world.vote_all({A: primary})
+    world.wait(5)
+    assert written(world) == [(first,)]
+
+
+def test_new_name_publishes_its_standby_if_the_primary_stays_unknown() -> None:
+    world = with_new_name()
+    world.wait(12)
+    assert not world.applied
+    world.wait(1)
+    assert world.dns(WWW) == (D,)
+
+
+def test_new_name_waits_for_discovery_even_if_the_lease_comes_late() -> None:
+    world = World(settings(replace(following(), endpoints=(STANDBY,)))).start(lease=False)
+    world.vote_all("up")
+    world.wait(30)
+    world.feed(LeaseChanged(world.lease()))
+    world.wait(2)
+    find(world, A)
+    world.vote_all("up")
+    world.wait(5)
+    assert written(world) == [(A,)]

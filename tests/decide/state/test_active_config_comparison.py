@@ -1,0 +1,116 @@
+"""What of a change two configurations that differ have alike, and what is remembered of each."""
+
+from __future__ import annotations
+
+from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
+from dnslb.decide.state.active_config import load_balancer_digests
+from dnslb.election import state_codec
+from dnslb.election.raft.storage import state_machine
+from dnslb.model.state.stored_state import ActivateConfig, RecordDecisions
+from tests.decide.state.test_active_config import FOREIGN, WWW, A, B, C, D, at, heir, lb, ruled
+
+
+def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> None:
+    """A wrong path in one file looks like death; it is no death of what is in force."""
+    world = heir(ruled(lb(at(A), at(B))), lb(at(A), at(B, path="typo")))
+    world.vote_all({B: "down"})
+    world.wait(5)
+    assert world.dns(WWW) == (A, B)
+    assert "held-configuration" in world.kinds()
+    world.vote_all({A: "down", B: "up"})
+    world.wait(5)
+    assert world.dns(WWW) == (B,)
+
+
+def test_unapproved_priority_change_moves_no_traffic() -> None:
+    world = heir(ruled(lb(at(A), at(B, 1))), lb(at(A, 1), at(B)))
+    assert world.dns(WWW) == (A,)
+    world.vote_all({A: "down"})
+    world.wait(5)
+    # Its death is no matter of priorities, but who takes its place is: in doubt it stays.
+    assert world.dns(WWW) == (A,)
+    assert "held-configuration" in world.kinds()
+
+
+def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> None:
+    """Something else of the name differs."""
+    before = ruled(lb(at(A), at(B, 1), min_published=1))
+    world = heir(before, lb(at(A), at(B, 1), up_after_s=4.0))
+    world.slow = True
+    world.vote_all({A: "down"})
+    world.wait(5)
+    assert not world.held()
+    world.slow = False
+    world.finish_writes()
+    assert world.dns(WWW) == (B,)
+    world.vote_all({A: "up"})
+    world.wait(20)
+    assert world.dns(WWW) == (A,)
+    assert not world.held()
+
+
+def test_fallback_works_if_both_configs_have_it() -> None:
+    both = {"when_all_down": "fallback", "fallback": (D,)}
+    world = heir(ruled(lb(A, **both)), lb(A, up_after_s=4.0, **both))
+    world.vote_all({A: "down"})
+    world.wait(5)
+    assert world.dns(WWW) == (D,)
+    world.vote_all({A: "up"})
+    world.wait(20)
+    assert world.dns(WWW) == (A,)
+    world = heir(ruled(lb(A)), lb(A, **both))
+    world.vote_all({A: "down"})
+    world.wait(5)
+    assert world.dns(WWW) == (A,)
+
+
+def test_overrides_and_drift_repair_work_while_a_config_change_is_held() -> None:
+    world = heir(ruled(lb(A, B, C)), lb(A, B))
+    assert world.command("drain", A, reason="a new disk").ok
+    assert world.dns(WWW) == (B, C)
+    world.publish(WWW, C, FOREIGN, ttl=900)
+    world.command("sync")
+    assert world.dns(WWW) == (B, C)
+    assert world.records[next(iter(world.records))][0] == 60
+    assert world.command("clear", A).ok
+    world.wait(5)
+    assert world.dns(WWW) == (A, B, C)
+
+
+def test_drift_repair_and_drain_work_on_an_endpoint_whose_config_differs() -> None:
+    """It was published by the last writer: its return is no matter of the configuration."""
+    world = heir(ruled(lb(at(A), at(B))), lb(at(A), at(B, path="other")))
+    world.publish(WWW, A)
+    world.command("sync")
+    assert world.dns(WWW) == (A, B)
+    assert world.command("drain", B, reason="a new disk").ok
+    assert world.dns(WWW) == (A,)
+
+
+def test_endpoint_order_does_not_affect_the_config_fingerprint() -> None:
+    assert load_balancer_digests(lb(A, B)) == load_balancer_digests(lb(B, A))
+    assert load_balancer_digests(lb(A, B)) != load_balancer_digests(lb(A, B, ttl=61))
+    assert load_balancer_digests(lb(A, B)) != load_balancer_digests(lb(A, C))
+
+
+def test_active_config_is_stored_and_replicated() -> None:
+    world = ruled(lb(A, B))
+    precedent = world.state.checkpoint.precedent
+    saved = state_codec.SavedState(world.state)
+    assert state_codec.from_bytes(state_codec.to_bytes(saved), "here").state == world.state
+    change = ActivateConfig(precedent)
+    data = state_machine.to_bytes((change,), by="n1", wall=1.0)
+    applied = state_machine.ReplicatedStateMachine().apply(1, data)
+    assert applied.checkpoint.precedent == precedent
+    later = world.commits[-1].changes[0]
+    assert isinstance(later, RecordDecisions)
+    assert later.apply(applied.checkpoint).precedent == precedent
+
+
+def test_held_config_changes_do_not_use_the_withdrawal_budget() -> None:
+    world = heir(ruled(lb(A, B, C, D)), lb(A, B, max_withdraw=0.25))
+    guard: WithdrawalGuard = world.controller._store.decisions.guard
+    assert guard.version == WithdrawalGuard().version
+    world.vote_all({B: "down"})
+    world.wait(5)
+    assert world.dns(WWW) == (A, C, D)

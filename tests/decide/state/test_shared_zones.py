@@ -1,0 +1,394 @@
+"""One zone at several providers: what is stored stays with the provider that it was meant for,
+whichever comes or goes, and whatever the order of their tables (`safety.md` 3.8)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
+from dnslb.model.dns.records import Capabilities
+from dnslb.model.state.decision_settings import ProviderSettings, Settings
+from tests.decide.state.test_discovered_endpoints import find, following
+from tests.decide.world import World, balancer, endpoint, settings
+
+ZONE, WWW = "example.org", "www.example.org"
+ALL = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
+FENCED = Capabilities(fenced=True, marked=True, shared=True)
+OUT, IN, NEW = (ProviderSettings("bind", n, (), FENCED, place=n * 2) for n in ("out", "in", "new"))
+
+
+def configured(*providers: ProviderSettings, only_at: str = "") -> Settings:
+    """As a file is read, without a look at the state."""
+    at = [f"{WWW}@{one.name}" for one in providers if only_at in ("", one.name)]
+    lbs = (balancer(name, *ALL, max_withdraw=0.25) for name in (at if providers[1:] else [WWW]))
+    return settings(*lbs, providers=providers, owner_id="owner")
+
+
+def started(*providers: ProviderSettings, only_at: str = "") -> World:
+    zones = (ZONE, *(f"{ZONE}@{name}" for name in ("out", "in", "new")))
+    return run(World(configured(*providers, only_at=only_at), zones=zones).start())
+
+
+def run(world: World, *down: str) -> World:
+    world.vote_all({address: "down" if address in down else "up" for address in ALL})
+    world.wait(5)
+    return world
+
+
+def reload(world: World, *providers: ProviderSettings) -> World:
+    world.settings = configured(*providers)
+    world.feed(SettingsChanged(world.settings))
+    return world
+
+
+def _other(world: World, *providers: ProviderSettings) -> World:
+    records, markers = dict(world.records), dict(world.markers)
+    return World(configured(*providers), world.zones, records, state=world.state, markers=markers)
+
+
+def restart(world: World, *providers: ProviderSettings) -> World:
+    again = _other(world, *providers).start(lease=False)
+    again.feed(LeaseChanged(again.lease(term=world.token.term + 1, nonce="n2")))
+    return again
+
+
+def hand_over(world: World, *providers: ProviderSettings) -> World:
+    """To a member that has followed from the beginning, and has keys of its own."""
+    member = _other(world, *(replace(one, place=f"{one.place}'") for one in providers))
+    member.feed(SettingsChanged(member.settings))
+    member.feed(StateLoaded(type(world.state)(), 0.0))
+    member.feed(StateLoaded(world.state, 0.0))
+    member.feed(LeaseChanged(member.lease(term=world.token.term + 1, nonce="n3", clean=False)))
+    return member
+
+
+Change = Callable[..., World]
+each_change = pytest.mark.parametrize("change", [reload, restart, hand_over])
+
+
+def names(world: World) -> dict[str, str]:
+    """What the name is called at each provider."""
+    zones = world.status.zones
+    return {zones[lb.zone or ""].provider: name for name, lb in world.status.loadbalancers.items()}
+
+
+def grown() -> World:
+    return run(reload(started(OUT), OUT, IN))
+
+
+def test_zone_that_starts_with_two_providers_qualifies_every_name() -> None:
+    assert names(started(OUT, IN)) == {"out": f"{WWW}@out", "in": f"{WWW}@in"}
+
+
+@each_change
+@pytest.mark.parametrize("tables", [(OUT, IN), (IN, OUT)], ids=["behind", "in front"])
+def test_added_provider_leaves_the_state_of_the_existing_one_unchanged(
+    change: Change, tables: tuple[ProviderSettings, ...]
+) -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.publish(f"{WWW}@in", "198.51.100.9")
+    world = run(change(world, *tables))
+    assert names(world) == {"out": WWW, "in": f"{WWW}@in"}
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], ("198.51.100.9",))
+    assert [c.key.name for c in world.status.changes if c.state == "held"] == [f"{WWW}@in"]
+
+
+@each_change
+@pytest.mark.parametrize("begin", [grown, lambda: started(OUT, IN)], ids=["grown", "both"])
+@pytest.mark.parametrize(
+    "tables",
+    [(IN, OUT), (IN,), (OUT,), (NEW, OUT, IN), (NEW, IN)],
+    ids=lambda tables: "+".join(one.name for one in tables),
+)
+def test_drains_and_held_changes_stay_with_their_provider(
+    change: Change, begin: Callable[[], World], tables: tuple[ProviderSettings, ...]
+) -> None:
+    world = begin()
+    called = names(world)
+    assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
+    assert world.command("drain", ALL[1], lb=f"{WWW}@in").ok
+    run(world, *ALL[2:])
+    before = {provider: world.dns(name) for provider, name in called.items()}
+    held = {c.key.name: c.id for c in world.status.changes if c.state == "held"}
+    assert (ALL[0] in before["out"], ALL[1] in before["in"], len(held)) == (False, False, 2)
+    world = run(change(world, *tables), *ALL[2:])
+    staying = {one.name: called[one.name] for one in tables if one is not NEW}
+    assert names(world).items() >= staying.items()
+    assert {provider: world.dns(name) for provider, name in called.items()} == before
+    assert sorted(world.held()) == sorted(held[name] for name in staying.values())
+    assert not world.status.released
+    run(world)
+    for provider, name in staying.items():
+        assert set(ALL) - set(world.dns(name)) == {ALL[0 if provider == "out" else 1]}
+
+
+@each_change
+def test_readded_provider_keeps_its_drains_and_record_ownership(change: Change) -> None:
+    world = grown()
+    assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
+    world = run(change(world, IN), ALL[1])
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], (ALL[0], *ALL[2:]))
+    world = run(change(world, IN, OUT), ALL[1])
+    assert (world.dns(WWW), world.held()) == (ALL[2:], [])
+
+
+@each_change
+def test_a_pause_stays_with_its_provider(change: Change) -> None:
+    world = grown()
+    assert world.command("pause", f"{ZONE}@in").ok
+    world = run(change(world, IN, OUT), ALL[0])
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+    world = run(change(world, IN), ALL[0])
+    assert world.dns(f"{WWW}@in") == ALL
+
+
+@pytest.mark.parametrize("before", [OUT, replace(OUT, name="")], ids=["a table", "no table"])
+def test_state_without_a_provider_name_is_assigned_by_provider_location(
+    before: ProviderSettings,
+) -> None:
+    """As release 0.2.0 stores it."""
+    world = started(before)
+    assert world.command("drain", ALL[0]).ok
+    checkpoint = replace(world.state.checkpoint, places={PLACE_OF_ALL: OUT.place})
+    world.state = replace(world.state, checkpoint=checkpoint)
+    world = run(restart(world, IN, OUT))
+    assert names(world) == {"out": WWW, "in": f"{WWW}@in"}
+    assert (world.dns(WWW), world.held()) == (ALL[1:], [])
+
+
+def test_unnamed_provider_stores_only_the_default_location() -> None:
+    assert started(replace(OUT, name="")).state.checkpoint.places == {PLACE_OF_ALL: OUT.place}
+
+
+@each_change
+def test_a_zone_that_moves_from_one_provider_to_another_keeps_its_names(change: Change) -> None:
+    assert names(run(change(started(OUT), IN))) == {"in": WWW}
+
+
+@each_change
+def test_added_provider_does_not_publish_a_drained_server(change: Change) -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.applied.clear()
+    world = run(change(world, IN, OUT))
+    assert [c.after and c.after.values for plan in world.applied for c in plan.changes] == [ALL[1:]]
+    assert world.command("clear", ALL[0], lb=f"{WWW}@in").ok
+    world = run(change(run(world), OUT, IN))
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+
+
+def viewed(*providers: ProviderSettings) -> Settings:
+    """Each server has another address inside, and one of each family there."""
+    lbs = list(configured(*providers).loadbalancers)
+    inside = [
+        replace(endpoint(f"tcp://{address}:80"), address=f"{net}{address[-1]}")
+        for address in ALL
+        for net in ("10.0.0.", "fd00::")
+    ]
+    lbs = [balancer(lb.name, *inside) if lb.name.endswith("@in") else lb for lb in lbs]
+    return settings(*lbs, providers=providers, owner_id="owner")
+
+
+@pytest.mark.parametrize("kind", ["drain", "force-down"])
+def test_added_view_does_not_publish_its_own_addresses_of_a_drained_server(
+    kind: str,
+) -> None:
+    world = started(OUT)
+    assert world.command(kind, ALL[0]).ok
+    world.settings = viewed(IN, OUT)
+    world.feed(SettingsChanged(world.settings))
+    run(world)
+    written = {a for p in world.applied for c in p.changes if c.after for a in c.after.values}
+    assert written >= {"10.0.0.2", "fd00::2"}
+    assert not written & {"10.0.0.1", "fd00::1"}
+    assert world.command("clear", f"tcp://{ALL[0]}:80").ok
+    assert "10.0.0.1" in run(world).dns(f"{WWW}@in")
+
+
+def test_drain_of_one_view_address_is_inherited_for_that_address_only() -> None:
+    world = started(OUT, IN)
+    world.settings = viewed(OUT, IN)
+    world.feed(SettingsChanged(world.settings))
+    assert run(world).command("drain", "fd00::1").ok
+    inside = world.settings.by_name[f"{WWW}@in"]
+    lbs = (*world.settings.loadbalancers, replace(inside, name=f"{WWW}@new"))
+    world.settings = settings(*lbs, providers=(OUT, IN, NEW), owner_id="owner")
+    world.feed(SettingsChanged(world.settings))
+    run(world)
+    drained = {
+        (o.lb, o.endpoint.rpartition("=")[2]) for o in world.state.operator.overrides.values()
+    }
+    assert drained == {(f"{WWW}@in", "fd00::1"), (f"{WWW}@new", "fd00::1")}
+
+
+each_way_out = pytest.mark.parametrize("leave", [reload, restart, hand_over])
+
+
+@each_way_out
+@each_change
+def test_readded_provider_inherits_drains_created_while_it_was_removed(
+    leave: Change, change: Change
+) -> None:
+    world = run(started(OUT, IN), ALL[0])
+    world = run(leave(world, OUT), ALL[0])
+    assert world.command("drain", ALL[0]).ok
+    run(world).applied.clear()
+    world = run(change(world, OUT, IN))
+    assert (world.dns(f"{WWW}@out"), world.dns(f"{WWW}@in")) == (ALL[1:], ALL[1:])
+    assert not world.applied
+    assert {lb for lb, _ in world.state.operator.overrides} == {f"{WWW}@out", f"{WWW}@in"}
+
+
+@each_way_out
+@each_change
+def test_readded_provider_does_not_inherit_drains_that_excluded_it(
+    leave: Change, change: Change
+) -> None:
+    world = started(OUT, IN)
+    assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
+    world = run(change(run(leave(run(world), OUT)), OUT, IN))
+    assert (world.dns(f"{WWW}@out"), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+
+
+@each_change
+def test_newer_drain_replaces_the_force_up_of_a_provider_that_was_removed(change: Change) -> None:
+    world = started(OUT, IN)
+    assert world.command("force-up", ALL[0]).ok
+    assert run(reload(world, OUT)).command("drain", ALL[0]).ok
+    assert run(change(world, OUT, IN)).dns(f"{WWW}@in") == ALL[1:]
+
+
+@each_change
+def test_cleared_drain_is_not_inherited_again_before_the_first_write(change: Change) -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.publish(f"{WWW}@in", "198.51.100.9")
+    assert run(reload(world, OUT, IN)).command("clear", ALL[0], lb=f"{WWW}@in").ok
+    assert [lb for lb, _ in run(change(world, OUT, IN)).state.operator.overrides] == [WWW]
+
+
+def test_inherited_drain_can_be_cleared_before_it_is_stored() -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.fail_commit.extend(["the disk is full"])
+    assert reload(world, OUT, IN).command("clear", ALL[0], lb=f"{WWW}@in").ok
+    assert (run(world).dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+
+
+@pytest.mark.parametrize(("tables", "inside"), [((OUT,), ALL[1:]), ((OUT, IN), ALL)])
+def test_drain_of_an_older_release_extends_only_to_a_provider_absent_at_the_upgrade(
+    tables: tuple[ProviderSettings, ...], inside: tuple[str, ...]
+) -> None:
+    world = started(OUT, IN)
+    assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
+    operator = world.state.operator
+    overrides = {key: replace(one, decided_for=()) for key, one in operator.overrides.items()}
+    world.state = replace(world.state, operator=replace(operator, overrides=overrides))
+    world = run(restart(run(restart(world, *tables)), OUT, IN))
+    assert world.dns(f"{WWW}@in") == inside
+
+
+def test_advice_for_a_stale_override_clears_it_at_its_provider_only() -> None:
+    world = grown()
+    assert world.command("force-down", ALL[0], lb=f"{WWW}@out").ok
+    world.wait(3601)
+    (row,) = [row for row in world.status.attention if row.kind == "endless-force-down"]
+    assert f"--lb {WWW}@out clear" in row.next
+
+
+def test_dry_run_shows_no_drained_server_at_an_added_provider() -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    dry = _other(world, IN, OUT)
+    dry.settings = replace(dry.settings, dry_run=True)
+    run(dry.start(lease=False))
+    assert [(c.key.name, c.after) for c in dry.status.changes] == [(f"{WWW}@in", ALL[1:])]
+
+
+def test_dry_run_shows_no_drained_discovered_server_at_an_added_provider() -> None:
+    def finding(*providers: ProviderSettings) -> Settings:
+        listed = configured(*providers)
+        lbs = tuple(replace(following(), name=lb.name) for lb in listed.loadbalancers)
+        return replace(listed, loadbalancers=lbs)
+
+    world = World(finding(OUT), (ZONE, f"{ZONE}@in")).start()
+    find(world, *ALL)
+    assert run(world).command("drain", ALL[0]).ok
+    dry = _other(world, IN, OUT)
+    dry.settings = replace(finding(IN, OUT), dry_run=True)
+    run(dry.start(lease=False))
+    assert [(c.key.name, c.after) for c in dry.status.changes] == [(f"{WWW}@in", ALL[1:])]
+
+
+def test_added_provider_inherits_the_drain_despite_store_failures() -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.fail_commit.extend(["the disk is full"] * 2)
+    assert run(reload(world, IN, OUT)).dns(f"{WWW}@in") == ALL[1:]
+
+
+def test_state_without_locations_grants_no_ownership_but_drains_at_both_providers() -> None:
+    """As release 0.1.0 stores it."""
+    world = started(replace(OUT, name=""))
+    assert world.command("drain", ALL[0]).ok
+    world.state = replace(world.state, checkpoint=replace(world.state.checkpoint, places={}))
+    world.publish(f"{WWW}@out", *ALL[1:])
+    world.publish(f"{WWW}@in", "198.51.100.9")
+    world = run(restart(world, IN, OUT))
+    assert (world.dns(f"{WWW}@out"), world.dns(f"{WWW}@in")) == (ALL[1:], ("198.51.100.9",))
+
+
+@pytest.mark.parametrize("name", ["", "renamed"])
+def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> None:
+    world = grown()
+    assert world.command("drain", ALL[0], lb=f"{WWW}@in").ok
+    now = f"@{name}" if name else ""
+    world.zones += (ZONE + now,)
+    world.publish(WWW + now, *world.dns(f"{WWW}@in"))
+    world.markers[ZONE + now] = world.markers[f"{ZONE}@in"]
+    world = run(restart(world, replace(IN, name=name)))
+    assert (world.dns(WWW + now), world.held()) == (ALL[1:], [])
+    assert not world.status.released
+
+
+@pytest.mark.parametrize("only_at", ["", "in"])
+def test_command_with_an_unqualified_name_applies_to_all_its_providers(only_at: str) -> None:
+    world = started(OUT, IN, only_at=only_at)
+    called = list(names(world).values())
+    assert world.command("drain", ALL[0], lb=WWW).ok
+    assert {world.dns(name) for name in called} == {ALL[1:]}
+    for scope in (WWW, ZONE):
+        assert world.command("pause", scope).ok
+        run(world, ALL[1])
+        assert {world.dns(name) for name in called} == {ALL[1:]}
+        assert world.command("resume", f"{WWW}@in").sentence.endswith(f"dnslbctl resume {scope}")
+        run(world)
+        assert world.command("resume", scope).ok
+        assert world.command("sync", scope).ok
+    assert world.command("clear", ALL[0], lb=WWW).ok
+    run(world)
+    assert {world.dns(name) for name in called} == {ALL}
+
+
+def test_command_can_target_only_the_provider_with_unqualified_names() -> None:
+    world = grown()
+    assert world.command("drain", ALL[0], lb=WWW).ok
+    assert world.command("clear", ALL[0], lb=f"{WWW}@out").ok
+    run(world)
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL, ALL[1:])
+    assert world.command("pause", f"{ZONE}@out").ok
+    run(world, ALL[1])
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL, ALL[2:])
+    assert world.command("resume", f"{ZONE}@out").ok
+    assert run(world, ALL[1]).dns(WWW) == (ALL[0], *ALL[2:])
+
+
+def test_command_for_a_provider_that_lacks_the_name_is_refused() -> None:
+    world = started(OUT, IN, only_at="in")
+    assert not world.command("pause", f"{WWW}@out").ok
+    assert not world.command("drain", ALL[0], lb=f"{WWW}@nowhere").ok

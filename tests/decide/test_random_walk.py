@@ -1,0 +1,46 @@
+"""Walks through everything that can happen, each law checked after every step (`random_walk.Walk`).
+
+Each seed is one walk, the same in every run; a failure prints its seed and the trail.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.decide.random_walk import Walk
+
+STEPS = 150
+
+
+def walk(seed: int, steps: int) -> Walk:
+    made = Walk(seed, compares=seed % 3 > 0, fenced=seed % 2 > 0)
+    try:
+        made.go(steps)
+        made.trail.append("heal")
+        made.heal()
+    except AssertionError as failed:
+        trail = ", ".join(made.trail[-40:])
+        raise AssertionError(f"seed {seed}, step {len(made.trail)}: {failed}\n{trail}") from failed
+    return made
+
+
+# Six seeds are all kinds of walks once.
+@pytest.mark.parametrize(
+    "part", [*range(2), *(pytest.param(part, marks=pytest.mark.long) for part in range(2, 9))]
+)
+def test_invariants_hold_over_random_event_sequences(part: int) -> None:
+    for seed in range(part * 6, part * 6 + 6):
+        assert walk(seed, STEPS).records, "all that lives is published in the end"
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(range(1000, 1020), marks=pytest.mark.long),
+        pytest.param(range(1020, 3000), marks=pytest.mark.soak),
+    ],
+    ids=("some", "many"),
+)
+def test_invariants_hold_over_many_long_random_event_sequences(seeds: range) -> None:
+    for seed in seeds:
+        assert walk(seed, 600).records

@@ -1,0 +1,343 @@
+"""The guarantee of `safety.md`: a failed address leaves DNS, or a critical alert says why not."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dnslb.daemon.notify.incidents import problems_in
+from dnslb.decide.changes import plan
+from dnslb.decide.events_and_actions import LeaseChanged, PublicationChecked, SettingsChanged
+from dnslb.decide.selection import balancer as balancer_module
+from dnslb.decide.selection.desired import DesiredAddresses
+from dnslb.decide.status.alerts.root_causes import link_to_root_causes
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import Capabilities, Failure, RRsetKey, ServerLag, VerificationReport
+from dnslb.model.state.decision_settings import GuardSettings
+from tests.decide.auto_check_servers import REFUSED, report, visited
+from tests.decide.world import World, balancer, endpoint, settings
+
+WWW = "www.example.org"
+A, B, C, D = (f"192.0.2.{n}" for n in range(1, 5))
+
+
+def healthy(*lbs, **options) -> World:
+    world = World(settings(*(lbs or [balancer(WWW, A, B)]), **options)).start()
+    world.vote_all("up")
+    world.wait(70)
+    return world
+
+
+def linked(world):
+    return link_to_root_causes(world.status.attention, world.status.zones)
+
+
+def blocked(world):
+    return [row for row in linked(world) if row.kind == "failover-blocked"]
+
+
+def fires_after(world, seconds):
+    """Assert that the alert fires exactly then, and return it."""
+    world.wait(seconds - 0.1)
+    assert blocked(world) == []
+    world.wait(0.2)
+    (row,) = blocked(world)
+    assert (row.severity, row.subject) == ("critical", WWW)
+    return row
+
+
+def stays_quiet(world):
+    for _ in range(40):
+        world.wait(10)
+        assert blocked(world) == []
+
+
+def test_normal_failover_raises_nothing():
+    world = healthy()
+    world.vote_all({A: "down"})
+    stays_quiet(world)
+    assert world.dns(WWW) == (B,)
+
+
+@pytest.mark.parametrize("down_after_s", [0, 20])
+def test_write_that_hangs_fires_30_s_after_down_after_and_resolves(down_after_s):
+    world = healthy(balancer(WWW, A, B, down_after_s=down_after_s))
+    world.slow = True
+    world.vote_all({A: "down"})
+    row = fires_after(world, down_after_s + 30)
+    assert A in row.sentence
+    assert WWW in row.sentence
+    assert "the provider has not responded" in row.sentence
+    assert row.part_of is None
+    world.finish_writes()
+    assert blocked(world) == []
+
+
+def test_bug_in_address_selection_is_caught(monkeypatch):
+    world = healthy()
+    wrong = DesiredAddresses((A, B), "verdict", "a wrong reason")
+    monkeypatch.setattr(balancer_module, "choose_addresses", lambda *_: wrong)
+    world.vote_all({A: "down"})
+    assert fires_after(world, 30).sentence.endswith(": a wrong reason")
+
+
+def test_bug_in_the_planner_is_caught(monkeypatch):
+    world = healthy()
+    monkeypatch.setattr(plan, "_compare", lambda *_: [])
+    world.vote_all({A: "down"})
+    assert "report it as a bug" in fires_after(world, 30).sentence
+
+
+def test_unmanaged_record_becomes_one_critical_alert_with_the_approve_command():
+    world = World(settings(balancer(WWW, A, B)))
+    world.publish(WWW, A, D)
+    world.start().vote_all("up")
+    stays_quiet(world)
+    world.vote_all({A: "down"})
+    row = fires_after(world, 30)
+    assert "dnslb does not manage yet" in row.sentence
+    assert f"dnslbctl approve {world.held()[0]}" in row.next
+    assert [r for r in linked(world) if r.severity != "info" and r.part_of is None] == [row]
+    assert world.command("drop", *world.held()).ok
+    stays_quiet(world)
+
+
+def test_address_that_never_passed_its_check_is_covered():
+    world = World(settings(visited(A, B)))
+    world.publish(WWW, A, B)
+    world.start()
+    for _ in range(7):
+        report(world, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
+        world.wait(5, keep_fresh=False)
+    (row,) = blocked(world)
+    assert f"{A} never passed the health check" in row.sentence
+    assert f"dnslbctl drain {A}" in row.next
+
+
+def test_name_server_that_still_returns_the_address_fires_once_it_is_overdue():
+    world = healthy(unverified=None)
+    world.vote_all({A: "down"})
+    key = RRsetKey(WWW, "A")
+    for overdue in (False, True):
+        lag = ServerLag("ns2", False, f"returns {A}", (str(key),), 1, world.now.wall, overdue)
+        seen = VerificationReport("example.org", lagging=(lag,), answered=((key, (A, B)),))
+        world.feed(PublicationChecked(seen))
+        assert len(blocked(world)) == overdue
+    assert f"{A} is down but still returned for {WWW}" in blocked(world)[0].sentence
+    assert "name server ns2" in blocked(world)[0].sentence
+    world.feed(PublicationChecked(VerificationReport("example.org")))
+    assert blocked(world) == []
+
+
+@pytest.mark.parametrize(("interval_s", "limit_s"), [(1, 60), (40, 120)])
+def test_unknown_health_fires_after_a_minute_or_three_intervals(interval_s, limit_s):
+    checks = [Endpoint(Monitor("tcp", a, 80, interval_s=interval_s), a) for a in (A, B)]
+    world = healthy(balancer(WWW, *checks))
+    world.vote_all("unknown")
+    assert f"a failure of {A}, {B} would go unnoticed" in fires_after(world, limit_s).sentence
+    world.vote_all({A: "up"})
+    assert blocked(world) == []
+
+
+@pytest.mark.parametrize("obstacle", ["zone", "guard", "agents", "store"])
+def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle):
+    limit = GuardSettings(0.0 if obstacle == "guard" else 0.5, total_from=1)
+    world = healthy(guard=limit)
+    if obstacle == "zone":
+        world.refuse_writes(Failure("temporary", "the server is busy"))
+    world.fail_commit.extend(["disk full"] * (1000 if obstacle == "store" else 0))
+    if obstacle != "agents":
+        world.vote_all({A: "down"})
+    world.wait(120, keep_fresh=obstacle != "agents")
+    (row,) = blocked(world)
+    assert row.part_of is not None
+    status = replace(world.status, attention=tuple(linked(world)))
+    told = {(r.kind, r.subject) for r in problems_in(status).values() if r.severity == "critical"}
+    assert len(told) == 1
+    assert ("failover-blocked", WWW) not in told
+
+
+def test_more_names_than_are_listed_still_share_one_cause():
+    world = healthy(*(balancer(f"n{i}.example.org", A, B, C) for i in range(300)))
+    world.refuse_writes(Failure("temporary", "the server is busy"))
+    world.vote_all({A: "down"})
+    world.wait(31)
+    assert len(blocked(world)) == 101
+    assert {row.part_of for row in blocked(world)} == {"example.org"}
+
+
+@pytest.mark.parametrize("command", [("force-up", A), ("pause",), ("drain", B)])
+def test_override_keeps_its_severity(command):
+    world = healthy(balancer(WWW, A, B, C))
+    assert world.command(*command).ok
+    world.slow = True
+    world.vote_all({A: "down", C: "down" if command[0] == "drain" else "up"})
+    stays_quiet(world)
+    assert A in world.dns(WWW)
+
+
+@pytest.mark.parametrize("least", [3, 0.75])
+def test_min_published_excuses_only_the_addresses_that_it_needs(least):
+    world = healthy(balancer(WWW, A, B, C, D, min_published=least))
+    world.slow = True
+    world.vote_all({A: "down", B: "down"})
+    fires_after(world, 30)
+    world.finish_writes()
+    stays_quiet(world)
+    assert len(world.dns(WWW)) == 3
+
+
+def kept_for_min_published(**policy) -> World:
+    """Return a world in which B is down but kept in DNS, and the withdrawn C has just recovered."""
+    world = healthy(balancer(WWW, A, B, C, min_published=2, **policy))
+    for votes in ({C: "down"}, {B: "down"}):
+        world.vote_all(votes)
+        world.wait(100)
+    world.slow = True
+    world.vote_all({C: "up"})
+    return world
+
+
+def test_min_published_excuses_an_address_while_its_replacement_waits_for_up_after():
+    fires_after(kept_for_min_published(up_after_s=60), 60 + 30)
+
+
+def test_min_published_excuses_an_address_while_its_replacement_awaits_failback():
+    world = kept_for_min_published(failback="manual")
+    stays_quiet(world)
+    assert world.command("approve", *world.held()).ok
+    fires_after(world, 30)
+
+
+def test_drift_setting_is_no_excuse_for_a_record_that_was_never_read():
+    before = healthy(drift="hold")
+    world = World(before.settings, records=before.records, state=before.state)
+    world.hold_reads = True
+    world.start().vote_all({A: "down", B: "up"})
+    assert "has not been able to read the zone" in fires_after(world, 30).sentence
+
+
+@pytest.mark.parametrize("drift", ["report", "hold"])
+def test_edited_record_that_the_drift_setting_keeps_raises_nothing(drift):
+    world = healthy(drift=drift)
+    world.publish(WWW, A, B, D)
+    assert world.command("sync").ok
+    world.vote_all({A: "down"})
+    stays_quiet(world)
+    assert A in world.dns(WWW)
+
+
+def test_dry_run_and_follower_raise_nothing():
+    for options in ({"dry_run": True}, {}):
+        world = World(settings(balancer(WWW, A, B), **options))
+        world.publish(WWW, A, B)
+        world.start(lease=False).vote_all({A: "down", B: "up"})
+        stays_quiet(world)
+
+
+def test_new_leaders_wait_is_excluded():
+    world = healthy(capabilities=Capabilities(write_s_max=20.0))
+    world.feed(LeaseChanged(None))
+    world.vote_all({A: "down"})
+    world.slow = True
+    world.feed(LeaseChanged(world.lease(term=2, clean=False)))
+    fires_after(world, 50)
+
+
+def test_damping_of_the_alternative_and_recovery_from_a_total_outage_are_excluded():
+    """Safety rules 4.7 and 4.9."""
+    world = healthy(balancer(WWW, A, B, endpoint(f"tcp://{C}:80", priority=1), up_after_s=60))
+    world.vote_all("down")
+    world.wait(100)
+    world.vote_all({B: "up"})
+    world.wait(65)
+    assert A in world.dns(WWW)
+    assert blocked(world) == []
+    stays_quiet(world)
+    world.vote_all({B: "down", C: "up"})
+    stays_quiet(world)
+    assert world.dns(WWW) == (C,)
+
+
+def test_failed_address_that_is_no_longer_configured_is_covered():
+    world = healthy()
+    world.feed(SettingsChanged(settings(balancer(WWW, B, C))))
+    world.slow = True
+    world.vote_all({A: "down"})
+    assert A in fires_after(world, 30).sentence
+
+
+def adding_c(how: str) -> World:
+    """Return a world in which dnslb has sent the addition of C, but does not know the outcome."""
+    world = healthy(balancer(WWW, A, B, C))
+    world.vote_all({C: "down"})
+    world.wait(70)
+    if how == "in flight":
+        world.slow = True
+    else:
+        world.lose_answers(landed=True)
+        world.refuse_reads("timed out")
+    world.vote_all({C: "up"})
+    world.wait(20)
+    assert world.waiting or C in world.dns(WWW)
+    return world
+
+
+@pytest.mark.parametrize("how", ["in flight", "unanswered"])
+def test_address_of_an_unconfirmed_write_counts_as_possibly_published(how):
+    world = adding_c(how)
+    sent, world.waiting = world.waiting, []  # A write that has been sent cannot be cancelled.
+    world.vote_all({C: "down"})
+    assert f"{C} is down but may still be in {WWW}" in fires_after(world, 30).sentence
+    (outage,) = (row for row in world.status.attention if row.subject == C)
+    assert "not in DNS" not in outage.sentence
+    world.slow, world.waiting = False, sent + world.waiting
+    world.refuse_reads(None)
+    world.finish_writes()
+    world.wait(60)
+    assert (world.dns(WWW), blocked(world)) == ((A, B), [])
+
+
+def test_unconfirmed_write_of_the_previous_leader_counts_until_the_zone_is_read():
+    before = adding_c("unanswered")
+    world = World(before.settings, records=before.records, state=before.state)
+    world.refuse_reads("timed out")
+    world.start().vote_all({A: "up", B: "up", C: "down"})
+    world.wait(40)
+    assert [row.facts.failed for row in blocked(world)] == [(C,)]
+
+
+def test_address_that_the_provider_refused_is_not_reported_as_published():
+    world = healthy()
+    world.refuse_writes(Failure("refused", "not allowed"))
+    world.settings = settings(balancer(WWW, A, B, C))
+    world.feed(SettingsChanged(world.settings))
+    world.vote_all("up")
+    world.wait(10)
+    assert world.refused
+    world.vote_all({C: "down"})
+    stays_quiet(world)
+
+
+def test_zone_alert_stays_critical_when_reads_start_to_fail_too():
+    world = healthy()
+    world.refuse_writes(Failure("temporary", "HTTP 500"))
+    world.vote_all({A: "down"})
+    world.wait(16)
+    world.refuse_reads("timed out")
+    for _ in range(60):
+        world.wait(1)
+        (row,) = (row for row in world.status.attention if row.kind == "zone-error")
+        assert row.severity == "critical"
+    assert row.sentence.startswith("cannot read zone")
+
+
+def test_alert_does_not_claim_that_a_record_that_was_never_read_has_the_address():
+    world = World(settings(balancer(WWW, A, B)))
+    world.hold_reads = True
+    world.start().vote_all({A: "down", B: "up"})
+    world.wait(40)
+    (row,) = blocked(world)
+    assert row.sentence.startswith(f"{A} is down but may still be in {WWW}")

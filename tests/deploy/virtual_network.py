@@ -1,0 +1,73 @@
+"""A network for several sealed roots: each with an address of its own, as pods have.
+
+A bridge in a namespace of its own; whoever looks from there stands where a kubelet stands.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from http.client import HTTPConnection
+
+from tests.deploy.hosts import Host
+from tests.deploy.sandbox import WITH_US, Sealed
+from tests.system.network import Place
+
+GATEWAY = "10.1.0.254"
+
+
+class Switch:
+    """``addresses``: of the bridge, where whoever looks from there is reached."""
+
+    def __init__(self, *addresses: str) -> None:
+        self._links = 0
+        script = (
+            "ip link add br0 type bridge && ip link set br0 up && ip link set lo up && "
+            + "".join(f"ip address add {a}/24 dev br0 && " for a in addresses or (GATEWAY,))
+            + "echo up && exec sleep infinity"
+        )
+        self._holder = subprocess.Popen(
+            [*WITH_US, "unshare", "--net", "sh", "-c", script], stdout=subprocess.PIPE, text=True
+        )
+        assert self._holder.stdout is not None
+        assert self._holder.stdout.readline() == "up\n"
+
+    def close(self) -> None:
+        self._holder.kill()
+        self._holder.wait()
+        assert self._holder.stdout is not None
+        self._holder.stdout.close()
+
+    def place(self, address: str) -> Place:
+        """For servers and sockets at one of the bridge's addresses."""
+        return Place(address, address, self._holder.pid)
+
+    def connect(self, to: Sealed | Host, address: str) -> None:
+        self._links += 1
+        link = f"v{self._links}"
+        self._inside("ip", "link", "add", link, "type", "veth", "peer", "eth0", "netns", to.pid)
+        self._inside("ip", "link", "set", link, "master", "br0", "up")
+        for words in (
+            ("address", "add", f"{address}/24", "dev", "eth0"),
+            ("link", "set", "eth0", "up"),
+        ):
+            subprocess.run(["nsenter", f"--target={to.pid}", "--net", "ip", *words], check=True)
+
+    def succeeds(self, address: str, port: int, path: str) -> bool:
+        """Whether a probe is answered with 200."""
+        connection = HTTPConnection(address, port, timeout=5)
+        try:
+            with self.place(GATEWAY).inside():
+                connection.request("GET", path)
+            return connection.getresponse().status == 200
+        except OSError:
+            return False
+        finally:
+            connection.close()
+
+    def _inside(self, *command: str) -> str:
+        return subprocess.run(
+            ["nsenter", f"--target={self._holder.pid}", "--net", *command],
+            check=True,
+            capture_output=True,
+            text=True,
+        ).stdout

@@ -1,0 +1,173 @@
+"""What all forms have in common, and what single ones offer; keys in, screen out."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from textual.widgets import Button, Input
+
+from dnslb.model.operator_commands import Command
+from dnslbctl.client import Client, Reply
+from dnslbctl.console.connection import DaemonConnection
+from dnslbctl.console.forms.base import parse_duration
+from dnslbctl.console.forms.membership import PREVIOUS, add_member_form
+from dnslbctl.state.viewmodel import ViewModel
+from tests.dnslbctl.console.driver import Hands, drive, driven
+from tests.dnslbctl.console.fault_proxy import wire
+from tests.dnslbctl.console.forms.test_overrides import order, to_endpoint
+from tests.dnslbctl.console.sample_data import RAFT
+from tests.dnslbctl.daemon import Daemon
+from tests.doubles.operations import WALL
+
+
+def test_form_keeps_its_state_after_failover_to_another_member(
+    tmp_path: Path, daemon: Daemon
+) -> None:
+    async def main() -> None:
+        async with wire(tmp_path / "a", daemon.path) as first:
+            # The second one is reached only when the test says so.
+            second = type(first)(tmp_path / "b", daemon.path)
+
+            async def hand(hands: Hands) -> None:
+                await hands.press("3", "g", "r")
+                assert hands.console.focused is hands.form.query_one("#confirm")
+                await hands.write("ye")
+                await first.cut()
+                await hands.until_shown("no connection to the daemon", "input")
+                await hands.write("s")
+                assert hands.form.query_one("#do", Button).disabled
+                await second.start()
+                await hands.until(lambda: not hands.form.query_one("#do", Button).disabled)
+                assert hands.form_value() == "yes"
+
+            clients = [Client(str(path), 10.0) for path in (first.path, second.path)]
+            await driven(DaemonConnection(clients), hand)
+            await second.cut()
+
+    asyncio.run(main())
+
+
+def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
+    endpoint, lb = "http://203.0.113.13:80", "img.example.org"
+
+    async def hand(hands: Hands) -> None:
+        await to_endpoint(hands, "drained")
+        await hands.press("d")
+        # At once: the field for the duration is there as soon as it is called for.
+        await hands.burst("j", "tab", "4", "h")
+        await hands.until_shown(
+            "the drain expires at 04:00:00Z",
+            "the current drain expires at 00:30:00Z",
+            f"dnslbctl --lb {lb} drain {endpoint}",
+        )
+        await order(hands)
+        await hands.until_shown("Close")
+        await hands.press("enter", "d", "enter", "enter")
+        await hands.until_shown("Close")
+
+    drive(daemon.path, hand)
+    assert [replace(c, by="", id="") for c, _ in daemon.shown.commands] == [
+        Command(
+            "drain", (endpoint,), "", "disk swap INC-4471", lb, WALL + 4 * 3600, for_s=4 * 3600
+        ),
+        Command("clear", (endpoint,), "", lb=lb),
+    ]
+
+
+def test_transfer_form_names_the_next_leader(daemon: Daemon) -> None:
+    """Of those that have the whole log the daemon would take the last by name."""
+    every = tuple(replace(m, reached=True, lag=0, suffrage="voter") for m in RAFT.members)
+    daemon.shown.members = replace(RAFT, members=every)
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("t")
+        for key, who in (
+            ("", "waw-4"),
+            ("j", "fra-2"),
+            ("down", "ams-3"),
+            ("k", "fra-2"),
+            ("up", "waw-4"),
+            ("right", "fra-2"),
+        ):
+            await hands.press(*key.split())
+            assert hands.form.values()["to"] == who, key
+        await hands.until_shown("fra-1 steps down, and fra-2 becomes the leader")
+        await order(hands)
+        await hands.until_shown("fra-2 is now the leader")
+
+    drive(daemon.path, hand)
+
+
+def test_a_form_is_usable_in_any_size(daemon: Daemon) -> None:
+    """What asks, the field in which one types and the buttons are in sight, and nothing is lost."""
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("4", "x", "right", "tab")
+        await hands.write("ye")
+        for size in ((60, 15), (80, 24), (60, 15)):
+            await hands.pilot.resize_terminal(*size)
+            await hands.until_shown(" ye ", "type y to confirm", "Cancel")
+        await hands.press("pagedown")
+        await hands.until_shown("dnslbctl approve 5f1c9a02")
+        field = hands.form.query_one("#confirm", Input)
+        assert hands.console.focused is field
+        await hands.write("s")
+        await hands.press("enter", "enter")
+        await hands.until_shown("Close")
+
+    drive(daemon.path, hand)
+    assert [command.kind for command, _ in daemon.shown.commands] == ["approve"]
+
+
+@pytest.mark.parametrize("text", ["", "0", "2x", "h", "-1h", "99999999999d", "\u0663h", "1h 2m"])
+def test_invalid_duration_is_flagged(text: str) -> None:
+    assert parse_duration(text).wrong
+
+
+@pytest.mark.parametrize(
+    ("field", "text"),
+    [
+        (PREVIOUS, "-1"),
+        (PREVIOUS, "9" * 5000),
+        ("address", "fra-4"),
+        ("address", "fra-4:0"),
+        ("address", "fra-4:" + "9" * 5000),
+        ("address", "::1:3648"),
+    ],
+)
+def test_invalid_member_field_is_flagged(field: str, text: str) -> None:
+    values = {"id": "fra-4", "address": "fra-4:3648", PREVIOUS: "0"}
+    form = add_member_form(ViewModel(), "add_nonvoter")
+    assert not form.evaluate(values, ViewModel()).lacks
+    assert form.evaluate({**values, field: text}, ViewModel()).lacks
+
+
+def test_commands_work_with_older_daemon_without_preview(
+    daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Every order goes on to work, and has to be confirmed."""
+    ask = DaemonConnection.post
+
+    async def post(
+        client: DaemonConnection, target: str, value: object, wait_s: float = 0.0
+    ) -> Reply:
+        return await ask(client, target.replace("/preview", "/unknown"), value, wait_s)
+
+    monkeypatch.setattr(DaemonConnection, "post", post)
+
+    async def hand(hands: Hands) -> None:
+        await to_endpoint(hands, "www", "192.0.2.11")
+        await hands.press("d")
+        await hands.write("disk swap")
+        await hands.until_shown("no preview", "type y to confirm")
+        await hands.press("tab", "tab")
+        await hands.write("y")
+        await order(hands)
+        await hands.until_shown("done")
+
+    drive(daemon.path, hand)
+    ((found, _),) = daemon.shown.commands
+    assert (found.kind, found.lb, found.insist) == ("drain", "www.example.org", False)

@@ -1,0 +1,311 @@
+"""Members and raft orders by keys, against a stand-in that refuses what the contract refuses."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from textual.widgets import Button, Input
+
+from dnslb.errors import CommandRefused
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply
+from tests.dnslbctl.console.driver import Hands, drive, driven
+from tests.dnslbctl.console.fake_cluster import Cluster
+from tests.dnslbctl.console.fault_proxy import wire
+from tests.dnslbctl.console.forms.test_overrides import back, order
+from tests.dnslbctl.console.sample_data import CROWD, RAFT
+from tests.dnslbctl.daemon import Daemon
+from tests.doubles.operations import row
+
+
+def members(hands: Hands) -> list[tuple[str, str]]:
+    return [(m["id"], m["role"]) for m in hands.console.picture.members]
+
+
+async def add_voter(hands: Hands) -> None:
+    """Promotes the non-voter, which the form proposes."""
+    await hands.press("a")
+
+
+async def add_another(hands: Hands) -> None:
+    await hands.press("n")
+    await hands.write("ber-5")
+    await hands.press("tab")
+    await hands.write("10.20.5.5:3648")
+
+
+async def demote(hands: Hands) -> None:
+    await hands.press("3", "g", "m")
+    await hands.write("y")
+
+
+async def remove(hands: Hands) -> None:
+    await hands.press("3", "g", "r")
+    await hands.write("y")
+
+
+async def transfer(hands: Hands) -> None:
+    await hands.press("t")
+
+
+async def snapshot(hands: Hands) -> None:
+    await hands.console.action_snapshot()
+    await hands.settle()
+
+
+INDEX = "183911"
+AS_BEFORE = [(m.id, m.role) for m in RAFT.members]
+
+
+async def until_index(hands: Hands) -> None:
+    """The form asks the daemon for it."""
+    await hands.until(lambda: hands.form.query_one("#previous_index", Input).value == INDEX)
+
+
+ORDERS = [
+    (
+        add_voter,
+        "add_voter",
+        ("waw-4", "10.20.4.5:3648", INDEX),
+        "waw-4 is now a voter (configuration index 184211)",
+    ),
+    (
+        add_another,
+        "add_nonvoter",
+        ("ber-5", "10.20.5.5:3648", INDEX),
+        "ber-5 is now a non-voter (configuration index 184211)",
+    ),
+    (
+        demote,
+        "demote_voter",
+        ("ams-3", INDEX),
+        "ams-3 was demoted to non-voter (configuration index 184211)",
+    ),
+    (
+        remove,
+        "remove_server",
+        ("ams-3", INDEX),
+        "ams-3 was removed from the cluster (configuration index 184211)",
+    ),
+    (
+        transfer,
+        "leadership_transfer_to_server",
+        ("fra-2", "10.20.2.5:3648"),
+        "fra-2 is now the leader (term 43",
+    ),
+    (snapshot, "snapshot", (), "snapshot written and log compacted"),
+]
+SOME_OR_ALL = pytest.mark.parametrize(
+    "orders", [ORDERS[::3], pytest.param(ORDERS, marks=pytest.mark.long)], ids=("some", "all")
+)
+
+
+def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
+    cluster = daemon.shown
+
+    async def hand(hands: Hands) -> None:
+        for fill, name, arguments, told in ORDERS:
+            await fill(hands)
+            if INDEX in arguments:
+                await until_index(hands)
+            await hands.until_shown(f"dnslbctl raft {name.replace('_', '-')}")
+            await order(hands)
+            await hands.until_shown(told, "Close")
+            cluster.members = RAFT
+            cluster.execute = Cluster(cluster).execute  # type: ignore[method-assign]
+            await hands.until(lambda: members(hands) == AS_BEFORE)
+            await back(hands)
+
+    drive(daemon.path, hand)
+    sent = [
+        (c.name, c.arguments) for c in cluster.cluster_commands if c.name != "get_configuration"
+    ]
+    assert sent == [(name, arguments) for _, name, arguments, _ in ORDERS]
+
+
+@SOME_OR_ALL
+def test_a_form_cancelled_sends_nothing(daemon: Daemon, orders: list[Any]) -> None:
+    async def hand(hands: Hands) -> None:
+        for fill, *_ in orders:
+            await fill(hands)
+            assert hands.forms == 1, fill
+            await hands.press("escape")
+            assert hands.forms == 0
+            await back(hands)
+
+    drive(daemon.path, hand)
+    assert {c.name for c in daemon.shown.cluster_commands} == {"get_configuration"}
+
+
+@SOME_OR_ALL
+def test_refused_command_keeps_form_open_for_correction(daemon: Daemon, orders: list[Any]) -> None:
+    real = daemon.shown.execute
+
+    async def refuse(command: ClusterCommand) -> ClusterReply:
+        if command.name == "get_configuration":
+            return await real(command)
+        raise CommandRefused(f"no {command.name} now")
+
+    async def hand(hands: Hands) -> None:
+        daemon.shown.execute = refuse  # type: ignore[method-assign]
+        for fill, name, *_ in orders:
+            await fill(hands)
+            await order(hands)
+            await hands.until_shown(f"✗ no {name} now", "Cancel")
+            assert not hands.form.query_one("#do", Button).disabled
+            await back(hands)
+        assert members(hands) == AS_BEFORE
+
+    drive(daemon.path, hand)
+
+
+@SOME_OR_ALL
+def test_lost_response_is_not_reported_as_success(
+    tmp_path: Path, daemon: Daemon, orders: list[Any]
+) -> None:
+    shown = daemon.shown
+
+    async def main() -> None:
+        async with wire(tmp_path / "w", daemon.path) as between:
+
+            async def hand(hands: Hands) -> None:
+                between.cut_at = "POST"  # the index is not told either, and 0 stays
+                for fill, *_ in orders:
+                    await fill(hands)
+                    await order(hands)
+                    await hands.until_shown("the command may or may", "been executed", "Close")
+                    shown.members = RAFT
+                    shown.execute = Cluster(shown).execute  # type: ignore[method-assign]
+                    await hands.until(lambda: members(hands) == AS_BEFORE)
+                    await back(hands)
+
+            await driven(between.path, hand)
+
+    asyncio.run(main())
+    sent = [c.name for c in shown.cluster_commands if c.name != "get_configuration"]
+    assert sent == [name for _, name, *_ in orders], "each once"
+
+
+def test_concurrent_configuration_change_causes_refusal(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        await add_voter(hands)
+        await until_index(hands)
+        await hands.press("tab", "tab")
+        await hands.press(*["backspace"] * 6)
+        await hands.write("183000")
+        await order(hands)
+        await hands.until_shown("the configuration is at index 183911, not 183000")
+        assert not hands.form.query_one("#do", Button).disabled
+
+    drive(daemon.path, hand)
+
+
+def test_form_shows_resulting_voter_count_and_quorum(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        await add_voter(hands)
+        await hands.until_shown(
+            "voters 3 → 4, quorum 2 → 3",
+            "failure tolerance 0 → 0 (3 of 4 voters up once it has joined)",
+            "4 voters have the same failure tolerance as 3",
+            "a voter is unreachable; consider removing it first",
+        )
+        await hands.press("escape", "3", "G", "r")
+        await hands.until_shown("no quorum would remain: 1 of 2 other voters are down")
+        assert hands.form.query_one("#do", Button).disabled
+
+    drive(daemon.path, hand)
+
+
+def test_enter_advances_through_fields_to_submit_and_never_cancels(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        await hands.press("n", "enter", "enter", "enter", "enter")
+        assert hands.forms == 1, "what lacks is said, and where one was one stays"
+        await hands.press("escape", "t", "enter")
+        assert hands.console.focused is hands.form.query_one("#do", Button)
+        await hands.press("enter")
+        await hands.until_shown("is now the leader (term 43", "Close")
+
+    drive(daemon.path, hand)
+
+
+def test_member_details_show_address_and_config_digest(daemon: Daemon) -> None:
+    one = RAFT.members[1]
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("3", "G", "enter")
+        await hands.until_shown(one.address, one.config_digest, "quorum 2")
+        assert hands.forms == 1
+
+    drive(daemon.path, hand)
+
+
+def test_member_alert_navigates_to_that_member(daemon: Daemon) -> None:
+    silent = row("warning", "raft-silent", "ams-3")
+    daemon.shown.show(replace(CROWD, attention=(silent,)))
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("ams-3 is down")
+        await hands.press("r")
+        await hands.until_shown("Remove a member", "to confirm")
+        await hands.press("escape", "enter")
+        assert hands.console.active == "members"
+        assert hands.console.selected_key() == "ams-3"
+
+    drive(daemon.path, hand)
+
+
+def test_remove_form_explains_how_to_add_member_back(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        await remove(hands)
+        await hands.until_shown("stop the member afterwards; add-voter can re-add it with its data")
+        assert not hands.form.query_one("#do", Button).disabled
+
+    drive(daemon.path, hand)
+
+
+def test_leadership_transfer_is_disabled_without_leader(daemon: Daemon) -> None:
+    daemon.shown.members = replace(RAFT, role="follower", leader=None)
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("commands are refused.")
+        await hands.press("t")
+        await hands.until_shown("there is no leader; an election usually")
+        assert hands.form.query_one("#do", Button).disabled
+
+    drive(daemon.path, hand)
+
+
+def test_transfer_form_warns_about_lagging_or_differing_target(daemon: Daemon) -> None:
+    members = tuple(
+        replace(m, suffrage="voter", lag=5000, role="follower") if m.id == "waw-4" else m
+        for m in RAFT.members
+    )
+    daemon.shown.members = replace(RAFT, members=members)
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("3", "g", "down", "t")
+        await hands.until_shown(
+            "it is 5,000 entries behind and must catch up first",
+            "it runs version 0.2.0; this member runs 0.1.0",
+            "its configuration differs",
+        )
+        assert hands.forms == 1
+
+    drive(daemon.path, hand)
+
+
+@pytest.mark.parametrize("election", ["singleton", "k8s"])
+def test_membership_keys_show_notice_without_raft(daemon: Daemon, election: str) -> None:
+    async def hand(hands: Hands) -> None:
+        for key in ("a", "n", "t", "m", "r"):
+            await hands.press("3", key)
+            assert hands.forms == 0
+            hands.clock_s[0] += 5
+        refusal = f"membership commands need Raft; this instance uses election = {election}"
+        assert hands.told == [refusal] * 5
+
+    drive(daemon.path, hand)
+    assert daemon.shown.cluster_commands == []

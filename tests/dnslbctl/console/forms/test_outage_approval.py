@@ -1,0 +1,102 @@
+"""Half of everything died: one row, and one key that decides all that it holds."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslbctl.console.forms.approvals import bulk_approval_form
+from dnslbctl.state.viewmodel import ViewModel
+from tests.dnslbctl.console.driver import Hands, drive
+from tests.dnslbctl.console.test_viewmodel import foretell, snapshot
+from tests.dnslbctl.daemon import Daemon
+from tests.doubles.operations import change, ep, lb, picture, row
+
+NAMES = ("api", "img", "www")
+IDS = tuple(f"0000000{number}" for number in range(len(NAMES)))
+HELD = tuple(
+    change(
+        id_,
+        key=RRsetKey(name, "A"),
+        state="held",
+        before=(f"192.0.{number}.1", f"192.0.{number}.2", f"192.0.{number}.3"),
+        after=(f"192.0.{number}.3",),
+    )
+    for number, (id_, name) in enumerate(zip(IDS, NAMES, strict=True))
+)
+WORDS = "26 of 40 endpoints died at once: 20 withdrawn, 6 held"
+OUTAGE = row(kind="outage", subject="192.0.0.1")._replace(
+    sentence=WORDS, next=f"dnslbctl approve {' '.join(IDS)}, or drop to leave them"
+)
+EFFECTS = tuple(row(kind="held-withdrawal", subject=i)._replace(part_of="192.0.0.1") for i in IDS)
+STATUS = picture(
+    *(lb(name, ep(f"tcp://192.0.{number}.1:80")) for number, name in enumerate(NAMES)),
+    changes=HELD,
+    attention=(OUTAGE, *EFFECTS),
+)
+
+
+def test_every_address_is_listed_and_only_these_are_approved() -> None:
+    found = ViewModel()
+    found.apply(snapshot(STATUS))
+    about = found.status["attention"][0]
+    form = bulk_approval_form(about["sentence"], found.held_changes_of_alert(about))
+    foretell(form, found, STATUS)
+    judgement = form.evaluate({"act": "approve"}, found)
+    assert judgement.request.body["subjects"] == [*IDS]
+    assert judgement.needs_confirmation
+    said = ["".join(text for text, _ in line) for line in judgement.so]
+    assert said[-3:] == [
+        f"{name} A  -192.0.{number}.1 -192.0.{number}.2" for number, name in enumerate(NAMES)
+    ]
+    # One lives again meanwhile, and another change is held instead: that was not shown.
+    other = replace(HELD[0], id="ffffffff")
+    foretell(form, found, replace(STATUS, changes=(other, *HELD[1:])))
+    judgement = form.evaluate({"act": "approve"}, found)
+    assert judgement.request.body["subjects"] == [*IDS[1:]]
+    assert judgement.needs_confirmation
+    foretell(form, found, replace(STATUS, changes=(other,)))
+    assert form.evaluate({"act": "approve"}, found).forbids
+
+
+def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
+    """It does not say what its rows are about."""
+    event = snapshot(STATUS)
+    for one in event["status"]["attention"]:
+        del one["about"]
+    found = ViewModel()
+    found.apply(event)
+    assert [
+        change["id"] for change in found.held_changes_of_alert(found.status["attention"][0])
+    ] == [*IDS]
+
+
+def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None:
+    daemon.shown.show(STATUS)
+    daemon.shown.answer = CommandReply(True, ("6 addresses withdrawn from DNS",))
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("26 of 40")
+        await hands.press("x", "right", "tab")
+        await hands.until_shown(WORDS, "img A  -192.0.1.1 -192.0.1.2")
+        await hands.write("y")
+        await hands.press("enter", "enter")
+        await hands.until_shown("6 addresses withdrawn from DNS")
+
+    drive(daemon.path, hand, size=(80, 40))
+    assert [replace(c, by="", id="") for c, _ in daemon.shown.commands] == [
+        Command("approve", IDS, "")
+    ]
+
+
+def test_enter_on_outage_navigates_to_failed_endpoint(daemon: Daemon) -> None:
+    daemon.shown.show(STATUS)
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("26 of 40")
+        await hands.press("enter")
+        assert hands.console.active == "endpoints"
+        assert hands.console.selected_key() == ("api", "tcp://192.0.0.1:80")
+
+    drive(daemon.path, hand)

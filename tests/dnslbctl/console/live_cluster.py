@@ -1,0 +1,148 @@
+"""A cluster as people run it: three members, BIND, five names and forty web servers, all real.
+
+It is started once for many tests, each of which breaks something; `Live.mend` puts all in order.
+"""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import time
+from pathlib import Path
+from typing import Any
+
+import dns.update
+
+from dnslb.api.codec import from_time
+from tests.system.named import Named, NamedZone
+from tests.system.network import HERE
+from tests.system.ports import free_port
+from tests.system.raft_harness import Cluster, Seat
+from tests.system.test_bind import bind_toml
+from tests.system.web_servers import WebServers
+
+ZONE = "example.org"
+SIZES = {"www": 12, "api": 8, "shop": 10, "img": 6, "mail": 4}
+NAMES = {
+    f"{name}.{ZONE}": [f"127.0.{n}.{i}" for i in range(1, size + 1)]
+    for n, (name, size) in enumerate(SIZES.items(), 2)  # 127.0.1.1 is a host's own name in Debian
+}
+ADDRESSES = [address for addresses in NAMES.values() for address in addresses]
+WINDOW_S = 10.0
+"""Of the guard, which lets twenty addresses leave DNS in it."""
+FEW = 5
+"""So many of an earlier incident do not keep another one from leaving."""
+WATCHED = "m2"
+"""The member that the console looks at; another one leads."""
+
+
+def _tables(port: int) -> str:
+    """``max-withdraw-total`` is what holds: half of everything."""
+    tables = [f"[guard]\nwindow = {WINDOW_S}\n"]
+    for name, addresses in NAMES.items():
+        monitors = ", ".join(f'"http://{address}:{port}"' for address in addresses)
+        tables.append(
+            f'[lb."{name}"]\nendpoints = [{monitors}]\nup-after = 0.2\ninterval = 2\n'
+            'headers = { X-Member = "env:MEMBER" }\n'
+        )
+    return "".join(tables)
+
+
+class Live:
+    """Close it."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.named = Named(directory / "named", NamedZone(ZONE))
+        self.servers = WebServers(free_port(), ADDRESSES)
+        self.cluster = Cluster(
+            directory,
+            publisher=bind_toml(self.named, directory),
+            tables=_tables(self.servers.port),
+        )
+        self.cluster.form()
+        self.cluster.seats["m4"] = Seat(directory, "m4", HERE)
+
+    def close(self) -> None:
+        self.cluster.close()
+        self.named.stop()
+        self.servers.close(*ADDRESSES)
+
+    # ------------------------------------------------------------------------------- breaking
+
+    def kill(self, *members: str) -> None:
+        for member in members:
+            self.cluster.stop(member, signal.SIGKILL)
+
+    def kill_leader(self) -> str:
+        """Returns who it was: on a busy machine another one may lead than after `mend`."""
+        self.cluster.wait(self._is_led_by_another)
+        leader = self.cluster.leader()
+        self.kill(leader)
+        return leader
+
+    def edit(self, name: str, *addresses: str) -> None:
+        """Somebody changes the records by hand."""
+
+        def edit(update: dns.update.UpdateMessage) -> None:
+            update.replace(f"{name}.", 60, "A", *addresses)
+
+        self.named.change(ZONE, edit)
+
+    def status(self) -> Any:
+        return self.cluster.status(WATCHED)
+
+    # -------------------------------------------------------------------------------- mending
+
+    def mend(self) -> None:
+        """Everything lives and is in DNS, and the guard has room for another incident."""
+        self.servers.unheard = b""
+        self.servers.reopen(ADDRESSES)
+        if not self.named.runs:
+            self.named.start()
+        cluster = self.cluster
+        for name in ("m1", "m2", "m3"):
+            if cluster[name].process is None:
+                cluster.start(name)
+        cluster.wait_ready("m1", "m2", "m3")
+        cluster.wait(self._is_led_by_another)
+        if (newcomer := cluster["m4"]).process is not None:
+            if any(member["id"] == "m4" for member in cluster.json("m1", "members")):
+                cluster.raft("m1", "--yes", "remove_server", "m4", "0")
+            cluster.stop("m4")
+            shutil.rmtree(self.directory / newcomer.name)
+        self._end_orders()
+        cluster.wait(self._is_well)
+
+    def _is_led_by_another(self) -> bool:
+        """Hands over otherwise. That is refused as long as no other member is ready for it."""
+        if self.cluster.leader() != WATCHED:
+            return True
+        self.cluster.ctl(WATCHED, "raft", "leadership_transfer")
+        return False
+
+    def _end_orders(self) -> None:
+        for order in self.cluster.json(WATCHED, "overrides"):
+            words = ["resume"] if order["kind"] == "pause" else ["clear", order["endpoint"]]
+            done = self.cluster.ctl(WATCHED, "--yes", *words)
+            assert done.returncode == 0, done.stderr
+
+    def _is_well(self) -> bool:
+        return (
+            self.status()["endpoints"]["living"] == len(ADDRESSES)
+            and all(len(self.published(name)) == len(there) for name, there in NAMES.items())
+            and self.withdrawn() <= FEW
+        )
+
+    def withdrawn(self) -> int:
+        """How many addresses left DNS within the window of the guard."""
+        since = time.time() - WINDOW_S
+        return sum(
+            len({*change["before"]} - {*change["after"]})
+            for change in self.cluster.json(WATCHED, "changes")
+            if from_time(change["created_at"]) > since
+        )
+
+    def published(self, name: str) -> list[str]:
+        found = self.named.transfer(ZONE).get_rdataset(f"{name}.", "A")
+        return [record.address for record in found or ()]

@@ -1,0 +1,137 @@
+"""Orders for several rows at once: exactly those that a person saw marked."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from unittest.mock import patch
+
+from textual.widgets import Button
+
+from dnslb.errors import CommandRefused
+from dnslb.model.operator_commands import Command, CommandReply
+from tests.dnslbctl.console.driver import Hands, drive
+from tests.dnslbctl.console.forms.test_overrides import order
+from tests.dnslbctl.console.sample_data import CROWD
+from tests.dnslbctl.daemon import Daemon
+from tests.doubles.operations import WALL, change, ep, lb, row
+
+WWW, MAIL = "http://192.0.2.11:80", "tcp://203.0.113.11:25"
+
+
+async def mark(hands: Hands, *words: str) -> None:
+    """Marks the first endpoint that these words find."""
+    await hands.press("2", "slash")
+    await hands.write(" ".join(words))
+    await hands.press("enter", "down", "space", "escape")
+
+
+def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daemon) -> None:
+    """And it stays marked."""
+
+    async def perform(command: Command, timeout_s: float) -> CommandReply:
+        daemon.shown.commands.append((command, timeout_s))
+        if command.subjects == (MAIL,):
+            raise CommandRefused("no, not this one")
+        return CommandReply(True, (f"{command.subjects[0]} is drained",))
+
+    async def hand(hands: Hands) -> None:
+        await mark(hands, "www", "192.0.2.11")
+        await mark(hands, "mail", "203.0.113.11")
+        assert "2 marked" in hands.text
+        assert "d Drain 2" in hands.text
+        await hands.press("d")
+        await hands.write("disk swap")
+        await hands.until_shown(
+            "2 endpoints of 2 names",
+            "www.example.org  healthy endpoints drop from 3 to 2",
+            "mail.example.org  healthy endpoints drop from 3 to 2",
+            WWW,
+            MAIL,
+        )
+        await order(hands)
+        await hands.until_shown("1 of 2 succeeded", "no, not this one", f"{WWW} is drained")
+        await hands.press("enter")
+        assert "1 marked" in hands.text
+        await hands.press("escape")
+        assert " marked" not in hands.text
+
+    with patch.object(daemon.shown, "perform", perform):
+        drive(daemon.path, hand)
+    found = sorted((replace(one, by="", id="") for one, _ in daemon.shown.commands), key=str)
+    assert found == [
+        Command("drain", (subject,), "", "disk swap", lb, WALL + 7200, for_s=7200)
+        for subject, lb in ((WWW, "www.example.org"), (MAIL, "mail.example.org"))
+    ]
+
+
+def test_range_selection_excludes_rows_added_later(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        await hands.press("2", "slash")
+        await hands.write("api")
+        await hands.press("enter", "down", "space", "down", "v", "escape")
+        assert "3 marked" in hands.text
+        gone = dict(CROWD.loadbalancers)
+        api = gone.pop("api.example.org")
+        daemon.shown.show(replace(CROWD, loadbalancers=gone))
+        await hands.until(lambda: " marked" not in hands.text)
+        daemon.shown.show(replace(CROWD, loadbalancers={**gone, api.name: api}))
+        await hands.until_shown(api.name)
+        assert " marked" not in hands.text, "it is not the row that somebody marked"
+
+    drive(daemon.path, hand, size=(100, 40))
+
+
+def test_drain_of_all_endpoints_of_a_name_is_disabled(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        await hands.press("2", "slash")
+        await hands.write("mail")
+        await hands.press("enter", "g", "up", "d")
+        await hands.write("move")
+        await hands.until_shown("3 endpoints of 1 name", "no healthy endpoint would remain")
+        assert hands.form.query_one("#do", Button).disabled
+        await hands.press("escape", "f", "tab")
+        await hands.write("move")
+        await hands.until_shown(
+            "mail.example.org  healthy endpoints drop from 3 to 0", "type y to confirm"
+        )
+
+    drive(daemon.path, hand, size=(100, 40))
+    assert daemon.shown.commands == []
+
+
+def test_marked_changes_are_approved_together(daemon: Daemon) -> None:
+    held = [change(f"{i}eld", state="held", created_wall=WALL - i) for i in range(3)]
+    daemon.shown.show(replace(CROWD, changes=tuple(held)))
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("4", "space", "space", "x")
+        await hands.until_shown("Review 2 held changes")
+        await hands.press("right", "tab")
+        await hands.write("y")
+        await order(hands)
+        await hands.until_shown("done")
+
+    drive(daemon.path, hand)
+    ((found, _),) = daemon.shown.commands
+    assert (found.kind, found.subjects) == ("approve", ("0eld", "1eld"))
+
+
+def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
+    there = [ep(f"tcp://192.0.2.{i}:80") for i in (1, 2, 3)]
+    there[0] = there[0]._replace(endpoint=replace(there[0].endpoint, site="fra"))
+    about = row("info", "site-degraded", "fra")
+    daemon.shown.show(replace(CROWD, attention=(about,), loadbalancers={"a": lb("a", *there)}))
+
+    async def hand(hands: Hands) -> None:
+        await hands.until(lambda: hands.console.selected_key() == ("site-degraded", "fra"))
+        await hands.press("d")
+        await hands.write("power")
+        await hands.until_shown("site fra", "withdraws 1 endpoint from 1 name")
+        await hands.press("tab", "tab")
+        await hands.write("y")
+        await order(hands)
+        await hands.until_shown("done")
+
+    drive(daemon.path, hand)
+    ((found, _),) = daemon.shown.commands
+    assert (found.kind, found.subjects, found.lb) == ("drain", ("site:fra",), None)

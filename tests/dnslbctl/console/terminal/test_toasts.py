@@ -1,0 +1,21 @@
+"""Toast notifications, and the race in Textual that
+`dnslbctl.console.terminal.toast_race_workaround` avoids.
+"""
+
+from __future__ import annotations
+
+from tests.dnslbctl.console.driver import Hands, drive
+from tests.dnslbctl.daemon import Daemon
+
+
+def test_expired_toast_never_gets_a_timer_that_would_freeze_the_console(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        hands.console.notify("saved", timeout=600)
+        await hands.until_shown("saved")
+        (notification,) = hands.console._notifications
+        assert not notification.has_expired
+        notification.raised_at -= 601
+        assert notification.has_expired
+        assert notification.time_left > 0
+
+    drive(daemon.path, hand)

@@ -1,0 +1,123 @@
+"""The healthy screen, and colours that can be read on both grounds."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dnslbctl.console.terminal.styles import DARK, LIGHT, Palette
+from dnslbctl.text.output import Terminal
+from tests.dnslbctl.console.driver import Hands, drive
+from tests.dnslbctl.console.sample_data import CROWD, DRAINED, of
+from tests.dnslbctl.daemon import Daemon
+from tests.doubles.operations import WALL, change, ep, lb, picture
+
+CONTRAST_MIN = 4.5
+"""What the Web Content Accessibility Guidelines ask for text."""
+
+
+def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon) -> None:
+    well = picture(lb("www.example.org", *of("192.0.2", 3)), changes=CROWD.changes[-1:])
+    daemon.shown.show(replace(well, operator=CROWD.operator))
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("no alerts", "www.example.org A, published 1.40 s later")
+        for shown in (
+            "names       1, all healthy",
+            "endpoints   3, all up",
+            "members     2 of 3 voters up; quorum 2",
+            "▃  median 1.8 s, max 1.8 s",
+            f"drain of {DRAINED.endpoint} expires in 30m00s",
+        ):
+            assert shown in hands.text, hands.text
+
+    drive(daemon.path, hand)
+
+
+def test_names_are_not_all_healthy_while_a_change_is_held(daemon: Daemon) -> None:
+    www = lb("www.example.org", *of("192.0.2", 3))
+    daemon.shown.show(picture(www, changes=(change(state="held"),)))
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("names       1 total, 1 with a change awaiting approval")
+
+    drive(daemon.path, hand)
+
+
+def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
+    flaps = ep("http://192.0.2.13:80", flaps=3)
+    daemon.shown.show(picture(lb("www.example.org", *of("192.0.2", 3), flaps)))
+
+    async def hand(hands: Hands) -> None:
+        told = "flapping    192.0.2.13 in www.example.org"
+        await hands.until_shown("impact      none known: no failed address is in DNS", told)
+
+    drive(daemon.path, hand)
+
+
+def test_withdrawn_address_is_said_to_be_cached_until_its_ttl_has_passed(daemon: Daemon) -> None:
+    www = lb("www.example.org", *of("192.0.2", 1), ep("http://192.0.2.13:80", flaps=3))
+    recent = change(state="applied", applied_wall=WALL - 5, ttl_before=600, failed_to_applied_s=1)
+    expired = replace(recent, applied_wall=WALL - 601)
+    daemon.shown.show(picture(www, changes=(recent,)))
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("impact      resolvers may still return 192.0.2.2")
+        daemon.shown.show(picture(www, changes=(expired,)))
+        await hands.until_shown("impact      none known: no failed address is in DNS")
+
+    drive(daemon.path, hand)
+
+
+def luminance(colour: str) -> float:
+    channels = [int(colour[i : i + 2], 16) / 255 for i in (1, 3, 5)]
+    linear = [c / 12.92 if c <= 0.04045 else ((c + 0.055) / 1.055) ** 2.4 for c in channels]
+    return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2]
+
+
+def contrast(one: str, other: str) -> float:
+    brighter, darker = sorted((luminance(one), luminance(other)), reverse=True)
+    return (brighter + 0.05) / (darker + 0.05)
+
+
+@pytest.mark.parametrize("palette", [DARK, LIGHT], ids=["dark", "light"])
+def test_every_text_colour_has_enough_contrast_on_every_background(palette: Palette) -> None:
+    tones = ("foreground", "muted", "blue", "orange", "vermilion", "purple")
+    texts = {name: getattr(palette, name) for name in tones}
+    grounds = {name: getattr(palette, name) for name in ("surface", "panel", "cursor", "field")}
+    weak = {
+        (text, ground): round(contrast(colour, behind), 1)
+        for text, colour in texts.items()
+        for ground, behind in grounds.items()
+        if contrast(colour, behind) < CONTRAST_MIN
+    }
+    assert not weak
+
+
+@pytest.mark.parametrize(
+    ("environ", "light"),
+    [
+        ({}, False),
+        ({"COLORFGBG": "0;15"}, True),
+        ({"COLORFGBG": "15;default;0"}, False),
+        ({"COLORFGBG": "0;15", "DNSLB_THEME": "dark"}, False),
+        ({"DNSLB_THEME": "light"}, True),
+    ],
+)
+def test_light_background_is_detected_from_environment(
+    environ: dict[str, str], light: bool
+) -> None:
+    assert Terminal.detect(environ, columns=80, encoding="utf-8").light is light
+
+
+def test_a_theme_is_changed_while_it_runs(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        hands.console.theme = "dnslb-light"
+        await hands.settle()
+        assert hands.console.ink.palette is LIGHT
+        colour = hands.console.ink.style("bad").color
+        assert colour is not None
+        assert colour.name == LIGHT.vermilion
+
+    drive(daemon.path, hand)

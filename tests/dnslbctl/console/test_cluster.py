@@ -1,0 +1,353 @@
+"""The console on a real cluster of three daemons: every order of membership, losses, which member
+is watched, and a night in tmux."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import signal
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import dns.rdatatype
+import dns.zone
+import pytest
+from textual.widgets import Button, Input
+
+from dnslbctl import client as control_api
+from dnslbctl.client import Client, RemoteClient
+from dnslbctl.console.connection import DaemonConnection
+from dnslbctl.tls import Credentials
+from tests.dnslbctl.console.driver import Hands, driven
+from tests.dnslbctl.console.forms.test_overrides import back, order, to_endpoint
+from tests.dnslbctl.console.tmux import CONSOLE, Tmux
+from tests.system.harness import ZONE
+from tests.system.raft_harness import Cluster
+from tests.system.test_raft_tls import make_pki, pki
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """Three daemons that nothing is known to be a cluster yet but m1."""
+    zones = tmp_path / "zones"
+    zones.mkdir()
+    (zones / "example.org.zone").write_text(ZONE)
+    publisher = f'provider = "file"\nfile-dir = "{zones}"\nfile-shared = true\n'
+    made = Cluster(
+        tmp_path, publisher=publisher, endpoints=3, lb='up-after = 0.2\nmax-withdraw = "30%"'
+    )
+    yield made
+    made.close()
+
+
+def found(cluster: Cluster) -> None:
+    cluster.start("m1", "-raft-bootstrap")
+    cluster.start("m2")
+    cluster.start("m3")
+    cluster.wait_ready("m1", "m2", "m3")
+    cluster.leader()
+
+
+def answer(cluster: Cluster) -> set[str]:
+    """The last octets of what the zone file answers for www."""
+    path = cluster.directory / "zones" / "example.org.zone"
+    zone = dns.zone.from_file(str(path), origin="example.org.", relativize=False)
+    rdataset = zone.get_rdataset("www.example.org.", dns.rdatatype.A)
+    return {r.to_text().rpartition(".")[2] for r in rdataset} if rdataset else set()
+
+
+async def in_thread(call: Callable[[], object]) -> None:
+    await asyncio.get_running_loop().run_in_executor(None, call)
+
+
+def configuration_index(cluster: Cluster) -> str:
+    return str(cluster.json("m1", "raft", "get_configuration")["index"])
+
+
+async def until_index(hands: Hands, cluster: Cluster) -> None:
+    """The form has the index of the configuration that is in force."""
+    index = configuration_index(cluster)
+    await hands.until(lambda: hands.form.query_one("#previous_index", Input).value == index)
+
+
+async def obey(hands: Hands, *told: str) -> None:
+    await order(hands)
+    await hands.until_shown(*told, "Close")
+    await hands.press("enter")
+    assert hands.forms == 0
+
+
+async def add(hands: Hands, cluster: Cluster, key: str, name: str) -> None:
+    await hands.press(key)
+    await hands.write(name)
+    await hands.press("tab")
+    await hands.write(cluster[name].address)
+    await until_index(hands, cluster)
+
+
+def standing(hands: Hands) -> dict[str, tuple[str, str]]:
+    return {m["id"]: (m["role"], m["suffrage"]) for m in hands.console.picture.members}
+
+
+def leader(hands: Hands) -> str | None:
+    known = hands.console.picture.status["leader"]
+    return known["id"] if known else None
+
+
+LEADS, FOLLOWS, SEES = ("leader", "voter"), ("follower", "voter"), ("follower", "nonvoter")
+
+
+async def change_members(hands: Hands, cluster: Cluster) -> None:
+    await hands.until_shown("leader m1 (here)", "voters 1/1")
+    await add(hands, cluster, "a", "m2")
+    await hands.until_shown("voters 1 → 2, quorum 1 → 2")
+    await obey(hands, "m2 is now a voter")
+    await add(hands, cluster, "n", "m3")
+    await obey(hands, "m3 is now a non-voter")
+    await hands.until(lambda: standing(hands) == {"m1": LEADS, "m2": FOLLOWS, "m3": SEES})
+    await hands.press("a")
+    assert hands.form.values()["id"] == "m3", "the non-voter that is there is proposed"
+    await until_index(hands, cluster)
+    await obey(hands, "m3 is now a voter")
+    await hands.press("3", "g", "down", "t")
+    await hands.until_shown(f"leadership-transfer-to-server m2 {cluster['m2'].address}")
+    await obey(hands, "m2 is now the leader (term")
+    await hands.until_shown("leader m2")
+    await hands.until(lambda: standing(hands) == {"m1": FOLLOWS, "m2": LEADS, "m3": FOLLOWS})
+    await hands.press("g", "t", "left", "left", "right", "right")
+    await hands.press("escape", "1", "t")
+    await hands.until_shown("m2 steps down, and", "becomes the leader")
+    await obey(hands, "is now the leader (term")
+    await hands.until(lambda: standing(hands)["m2"] == FOLLOWS)
+    await hands.press("3", "g", "down", "m")
+    await until_index(hands, cluster)
+    await hands.write("y")
+    await obey(hands, "m2 was demoted to non-voter")
+    await hands.press("r")
+    await until_index(hands, cluster)
+    await hands.write("y")
+    await obey(hands, "m2 was removed from the cluster")
+    await hands.until(lambda: "m2" not in standing(hands))
+    await hands.console.action_snapshot()
+    await hands.settle()
+    await obey(hands, "snapshot written")
+
+
+# Each order of membership is also given to a double, and two of them to a cluster in tmux.
+@pytest.mark.long
+def test_members_are_added_removed_and_leadership_is_transferred(cluster: Cluster) -> None:
+    found(cluster)
+
+    async def hand(hands: Hands) -> None:
+        await change_members(hands, cluster)
+
+    asyncio.run(driven(DaemonConnection([Client(str(cluster["m1"].socket), 10.0)]), hand))
+
+
+async def decide_at_a_follower(hands: Hands, cluster: Cluster) -> None:
+    """What the leader holds is seen, understood and decided here."""
+    await hands.until_shown("leader m1", "voters 3/3")
+    assert not hands.console.picture.members[0]["self"]
+    await hands.until(lambda: [m["reached"] for m in hands.console.picture.members] == [True] * 3)
+    cluster.endpoints[0].down()
+    cluster.endpoints[1].down()
+    await hands.press("1")
+    await hands.until_shown("ACTION REQUIRED", "Changes (1 held)", "✗ CRITICAL")
+    await hands.press("g", "x", "right")
+    await hands.until_shown("Review a held change", "www.example.org A", "dnslbctl approve")
+    await hands.press("tab")
+    await hands.write("y")
+    await order(hands)
+    await hands.until_shown("Close")
+    await back(hands)
+    head = hands.console.picture.lbs["www.example.org"].head
+    await hands.until(lambda: head["published"] == ["192.0.2.3"] or _published(hands) == 1)
+    for endpoint in cluster.endpoints[:2]:
+        endpoint.up()
+    await hands.until_shown("UNVERIFIED")
+    await to_endpoint(hands, "192.0.2.3")
+    await hands.press("d")
+    await hands.write("disk swap")
+    # The order may say that the address is still in DNS: a machine that stalled withdraws later.
+    await obey(hands, "drained")
+    await in_thread(lambda: cluster.wait(lambda: answer(cluster) == {"1", "2"}))
+    await hands.press("w")
+    await hands.until_shown("Drained by root until", '(reason "disk swap")')
+    await hands.press("escape", "c")
+    await obey(hands)
+    await in_thread(lambda: cluster.wait(lambda: answer(cluster) == {"1", "2", "3"}))
+    await back(hands)
+    await hands.press("p")
+    await hands.write("move")
+    await order(hands)
+    await hands.until_shown("Close")
+    await hands.press("enter")
+    await hands.until_shown("PAUSED: ALL DNS UPDATES by root")
+    await hands.press("p")
+    await order(hands)
+    await hands.until_shown("Close")
+    await hands.press("enter")
+    await hands.until_shown("UNVERIFIED")
+
+
+def _published(hands: Hands) -> int:
+    return len(hands.console.picture.lbs["www.example.org"].head["published"] or ())
+
+
+async def hang(hands: Hands, cluster: Cluster) -> None:
+    """The one that is watched stands still: its socket is there, and nothing comes out of it."""
+    cluster.send_signal("m2", signal.SIGSTOP)
+    try:
+        # Not in one piece on the screen where the path of its socket is long.
+        await hands.until(lambda: "has not responded" in " ".join(hands.text.split()))
+        await hands.until_shown("STALE")
+        await hands.press("p")
+        await hands.until_shown("commands are disabled: no connection")
+        assert hands.forms == 0
+    finally:
+        cluster.send_signal("m2", signal.SIGCONT)
+    await hands.until(lambda: not hands.console.offline)
+    await hands.until_shown("UNVERIFIED", "voters 3/3")
+
+
+async def lose_members(hands: Hands, cluster: Cluster) -> None:
+    """The leader dies, then another: what is left says so, and orders nothing."""
+    await in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
+    await hands.until(lambda: "leader m2" in hands.text or "leader m3" in hands.text)
+    await hands.until_shown("voters 2/3", "failure tolerance 0")
+    await hands.press("3")
+    await hands.until_shown("✗ unreachable")
+    await in_thread(lambda: cluster.stop("m3", signal.SIGKILL))
+    await hands.until_shown("NO LEADER", "DNS is not being updated")
+    await hands.until_shown("voters 1/3, no quorum")
+    await hands.press("2", "g", "down", "d")
+    await hands.write("too late")
+    await hands.until_shown("✗ there is no leader", "input")
+    assert hands.form.query_one("#do", Button).disabled
+    await back(hands)
+    cluster.start("m3")
+    await hands.until_shown("leader m", "voters 2/3")
+
+
+def test_console_on_follower_runs_commands_and_survives_leader_loss(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(control_api, "QUIET_S", 10.0)
+    cluster.form()
+    cluster.leader()
+
+    async def hand(hands: Hands) -> None:
+        await decide_at_a_follower(hands, cluster)
+        await hang(hands, cluster)
+        await lose_members(hands, cluster)
+
+    client = DaemonConnection([Client(str(cluster["m2"].socket), 10.0)])
+    asyncio.run(driven(client, hand, size=(100, 30)))
+
+
+@pytest.mark.long
+def test_remote_console_fails_over_to_next_member(tmp_path: Path, cluster: Cluster) -> None:
+    cluster.certificates = make_pki(tmp_path / "pki", "m1", "m2", "m3")
+    pki("issue", "eve", "-role", "operator", "-dir", str(tmp_path / "pki"))
+    names = ("ca.crt", "eve.crt", "eve.key")
+    credentials = Credentials(*(str(tmp_path / "pki" / name) for name in names))
+    cluster.form()
+    cluster.leader()
+    clients = [RemoteClient(s.address, 5.0, credentials) for s in cluster.seats.values()]
+    client = DaemonConnection(clients)
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("leader m1 (here)")
+        await hands.press("2", "g", "down", "d")
+        await hands.write("disk swap")
+        await in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
+        await hands.until(lambda: hands.console.picture.status["instance_id"] != "m1")
+        await hands.until(lambda: leader(hands) in ("m2", "m3"))
+        await hands.until_shown("healthy endpoints drop from 3 to 2")
+        await obey(hands, "drained")
+        assert hands.console.picture.orders[0]["by"] == "eve"
+
+    asyncio.run(driven(client, hand))
+
+
+@pytest.fixture
+def tmux(tmp_path: Path, cluster: Cluster) -> Iterator[Tmux]:
+    if shutil.which("tmux") is None:
+        pytest.skip("there is no tmux here")
+    found(cluster)
+    cluster.raft("m1", "add_voter", "m2", cluster["m2"].address, "0")
+    made = Tmux(tmp_path, *CONSOLE, "--socket", str(cluster["m1"].socket))
+    yield made
+    made.close()
+
+
+@pytest.mark.long
+def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Cluster) -> None:
+    """One after the other what test_incidents.py tries by itself."""
+    tmux.until_shown("UNVERIFIED", "leader m1 (here)", "voters 2/2", "no alerts")
+    cluster.wait(lambda: answer(cluster) == {"1", "2", "3"})
+
+    tmux.keys("a")
+    tmux.write("m3")
+    tmux.keys("Tab")
+    tmux.write(cluster["m3"].address)
+    tmux.until_shown("voters 2 → 3, quorum 2 → 2", f"add-voter m3 {cluster['m3'].address}")
+    tmux.keys("Tab", "Tab", "Tab", "Enter")
+    tmux.until_shown("m3 is now a voter")
+    tmux.keys("Enter", "3")
+    tmux.until_shown("voters 3/3", "3 of 3 voters up; quorum 2, failure tolerance 1")
+    tmux.keys("G", "t")
+    tmux.until_shown("Transfer leadership", "m1 steps down, and m3 becomes the leader")
+    tmux.keys("Enter", "Enter")
+    tmux.until_shown("m3 is now the leader (term")
+    tmux.keys("Enter", "2")
+    tmux.until_shown("leader m3", "www.example.org", "192.0.2.1", "✓ up", "✓ 3/3 up")
+
+    cluster.endpoints[2].down()
+    tmux.until_shown("▲ 2/3 up", "✗ down")
+    cluster.wait(lambda: answer(cluster) == {"1", "2"})
+    cluster.endpoints[2].up()
+    # While agents disagree on the third endpoint, it stands above the others.
+    tmux.until(
+        lambda screen: "✓ 3/3 up" in screen and screen.find("192.0.2.1") < screen.find("192.0.2.3")
+    )
+
+    tmux.keys("g")
+    tmux.until(lambda screen: ">   192.0.2.1 http" in screen)
+    tmux.keys("d")
+    tmux.until_shown("Drain", "healthy endpoints drop from 3 to 2", "enter a reason")
+    tmux.write("disk swap")
+    tmux.until_shown("--reason 'disk swap' --for 2h")
+    tmux.keys("Down", "Down", "Down", "Enter")
+    tmux.until_shown("drained", "Close")
+    cluster.wait(lambda: answer(cluster) == {"2", "3"})
+    tmux.keys("Enter")
+    tmux.until_shown("‖ drained", "out")
+    (order,) = cluster.json("m2", "overrides")
+    assert (order["kind"], order["reason"]) == ("drain", "disk swap")
+
+    tmux.resize(200, 60)
+    tmux.until_shown("1 Now", "2 Endpoints", "3 Members", "4 Changes", "5 Events", "✓ applied")
+    tmux.resize(80, 24)
+    tmux.until(lambda screen: "5 Events ─" not in screen)
+    come_back(tmux, cluster)
+    tmux.keys("q")
+    assert "left with 0" in tmux.until_shown("left with")
+
+
+def come_back(tmux: Tmux, cluster: Cluster) -> None:
+    """The one that is watched dies, and returns."""
+    cluster.stop("m1")
+    tmux.until_shown("STALE", "NO CONNECTION", "‖ drained")
+    tmux.keys("d")
+    tmux.until_shown("commands are disabled: no connection")
+    cluster.start("m1")
+    tmux.until(lambda screen: "NO CONNECTION" not in screen and "STALE" not in screen)
+    tmux.until_shown("UNVERIFIED")
+    tmux.keys("d")
+    tmux.until_shown("clear the drain", "health checks apply again")
+    tmux.keys("Enter", "Enter")
+    tmux.until_shown("Close")
+    cluster.wait(lambda: answer(cluster) == {"1", "2", "3"})
+    tmux.keys("Enter")
+    tmux.until(lambda screen: "Close" not in screen)

@@ -1,0 +1,170 @@
+"""The console's connection against the real control server, and against what is no such server."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import aclosing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from dnslb.errors import CommandRefused
+from dnslb.model.election.cluster import ClusterView
+from dnslbctl import client as control_api
+from dnslbctl.client import Broken, Client, NoLeader, Refused, Unreached
+from dnslbctl.console.connection import DaemonConnection
+from tests.dnslbctl.console.fault_proxy import wire
+from tests.dnslbctl.daemon import running
+from tests.doubles.operations import entry, ep, lb, picture
+
+STATUS = picture(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+
+
+async def drain(events: AsyncGenerator[object, None]) -> None:
+    async for _ in events:
+        pass
+
+
+def test_requests_return_replies_or_raise_typed_errors(tmp_path: Path) -> None:
+    with running(tmp_path / "s", STATUS) as daemon:
+        client = DaemonConnection([Client(str(daemon.path), 10.0)])
+
+        async def ask() -> None:
+            reply = await client.get("/status")
+            assert reply.value["instance_id"] == "here"
+            assert reply.at == "2026-01-01T00:00:00Z"
+            assert len((await client.get("/endpoints")).value) == 1, "streamed, without a length"
+            done = await client.post("/commands", {"kind": "sync"}, wait_s=5)
+            assert done.value == {"ok": True, "sentences": ["done"]}
+            with pytest.raises(Refused, match="unknown load balancer nobody"):
+                await client.get("/why/nobody")
+            daemon.shown.answer = CommandRefused("not now")
+            with pytest.raises(Refused, match=r"^not now$"):
+                await client.post("/commands", {"kind": "sync"})
+            daemon.shown.members = ClusterView("candidate", 1, None, ())
+            with pytest.raises(NoLeader):
+                await client.post("/commands", {"kind": "sync"})
+
+        asyncio.run(ask())
+
+
+def test_watch_yields_snapshot_then_events_until_shutdown(tmp_path: Path) -> None:
+    with running(tmp_path / "s", STATUS) as daemon:
+
+        async def watch() -> None:
+            client = DaemonConnection([Client(str(daemon.path), 10.0)])
+            async with aclosing(client.watch()) as events:
+                first = await anext(events)
+                assert first["lbs"]["www.example.org"]["rows"]
+                daemon.say_soon(entry("news"))
+                while not (event := await anext(events)).get("events"):
+                    pass
+                assert event["events"][0]["message"] == "news"
+                daemon.stop_soon()
+                with pytest.raises(Broken, match="is shutting down"):
+                    await drain(events)
+
+        asyncio.run(watch())
+
+
+def test_interrupted_connection_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(control_api, "QUIET_S", 0.3)
+    with running(tmp_path / "s", STATUS) as daemon:
+
+        async def watch() -> None:
+            async with wire(tmp_path / "w", daemon.path) as between:
+                client = DaemonConnection([Client(str(between.path), 10.0)])
+                async with aclosing(client.watch()) as events:
+                    await anext(events)
+                    between.hold()
+                    with pytest.raises(Broken, match=r"has not responded for 0\.3 s"):
+                        await drain(events)
+                between.release()
+                between.cut_at = "POST /v1/commands"
+                with pytest.raises(Unreached, match="may or may not have been executed"):
+                    await client.post("/commands", {"kind": "sync"})
+                assert len(daemon.shown.commands) == 1
+                await between.cut()
+                with pytest.raises(Unreached, match="does not exist"):
+                    await client.get("/status")
+
+        asyncio.run(watch())
+
+
+Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Coroutine[Any, Any, None]]
+HEAD = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z\r\n"
+
+
+def saying(data: bytes) -> Serve:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(data)
+        await writer.drain()
+        writer.close()
+
+    return serve
+
+
+@pytest.mark.parametrize(
+    ("said", "told"),
+    [
+        (b"", "closed the connection without a response"),
+        (b"SSH-2.0-OpenSSH\r\n\r\n", "sent a response that is not HTTP"),
+        (b"x" * 300_000, "sent a response that is not HTTP"),
+        (b"HTTP/1.1 200 OK\r\n\r\n[]", "is not dnslb"),
+        (HEAD + b"Content-Length: 9\r\n\r\n[]", "sent a truncated response"),
+        (HEAD + b"\r\n[", "malformed response"),
+        (HEAD + b"\r\n7", "unexpected type"),
+    ],
+)
+def test_malformed_response_raises_error(tmp_path: Path, said: bytes, told: str) -> None:
+    async def ask() -> None:
+        path = tmp_path / "s"
+        async with await asyncio.start_unix_server(saying(said), path):
+            with pytest.raises(Broken, match=told):
+                await DaemonConnection([Client(str(path), 10.0)]).get("/status")
+
+    asyncio.run(ask())
+
+
+@pytest.mark.parametrize(
+    ("said", "told"),
+    [
+        (b'data: {"seq":1}\n\ndata: {"seq":3}\n\n', "with a gap after event number 1"),
+        (b'data: {"at":1}\n\n', "with a gap after event number None"),
+        (b": hello\n\n", "without data"),
+        (b"data: [1]\n\n", "unexpected type"),
+        (b"data: {\n\n", "malformed response"),
+        (b'data: {"seq":1}', "is shutting down"),
+    ],
+)
+def test_malformed_event_stream_raises_error(tmp_path: Path, said: bytes, told: str) -> None:
+    async def watch() -> None:
+        path = tmp_path / "s"
+        async with await asyncio.start_unix_server(saying(HEAD + b"\r\n" + said), path):
+            with pytest.raises(Broken, match=told):
+                async for _ in DaemonConnection([Client(str(path), 10.0)]).watch():
+                    pass
+
+    asyncio.run(watch())
+
+
+def test_request_to_unresponsive_daemon_times_out(tmp_path: Path) -> None:
+    async def ask() -> None:
+        gone = asyncio.Event()
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            await gone.wait()
+            writer.close()
+
+        path = tmp_path / "s"
+        async with await asyncio.start_unix_server(serve, path):
+            with pytest.raises(Broken, match=r"did not respond within 0\.2 s"):
+                await DaemonConnection([Client(str(path), 0.2)]).get("/status")
+            gone.set()
+
+    asyncio.run(ask())

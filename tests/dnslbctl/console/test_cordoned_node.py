@@ -1,0 +1,38 @@
+"""The console explains a drain that a Kubernetes cordon causes, and does not offer to clear it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dnslb.model.operator_commands import Cordon
+from tests.control.previews import preview
+from tests.dnslbctl.console.driver import Hands, drive
+from tests.dnslbctl.console.sample_data import CROWD
+from tests.dnslbctl.daemon import Daemon
+from tests.doubles.operations import ep, lb
+
+EDGE = "edge.example.org"
+CORDON = Cordon.of(EDGE, "192.0.2.77", "edge-1")
+DRAINED = ep("tcp://192.0.2.77:80", override=CORDON, counts_as="drained", published=False)
+STATUS = replace(CROWD, loadbalancers={EDGE: lb(EDGE, ep("tcp://192.0.2.78:80"), DRAINED)})
+
+
+def test_console_names_the_cordon_and_points_to_kubectl(daemon: Daemon) -> None:
+    daemon.shown.show(STATUS)
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("2", "slash")
+        await hands.write("drained")
+        await hands.press("enter", "down")
+        await hands.until_shown("drained by Kubernetes, until uncordoned", "edge-1 is cordoned")
+        await hands.press("c")
+        await hands.until(lambda: any("kubectl uncordon edge-1" in one for one in hands.told))
+        assert any("being removed" in one for one in hands.told)
+
+    drive(daemon.path, hand, size=(200, 50))
+    assert daemon.shown.commands == []
+
+
+def test_preview_forbids_clearing_a_cordon() -> None:
+    told = preview(STATUS, {"kind": "clear", "subjects": ["192.0.2.77"]})
+    assert told["forbids"] == CORDON.advice

@@ -1,0 +1,32 @@
+"""The console's impact line for a name without records."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.control.watch import snapshot_chunks
+from dnslbctl.console.rows import RowFormatter
+from dnslbctl.pages.overview import client_impact_lines
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Terminal
+from tests.control.test_watch import sight
+from tests.decide.changes.test_wildcard_hold import SHOP, A, started
+from tests.decide.world import balancer
+from tests.dnslbctl.console.test_viewmodel import parsed
+
+
+@pytest.mark.parametrize(
+    ("is_rejected", "impact"),
+    [(False, "is still answered by a wildcard"), (True, "has no addresses of its own in DNS")],
+)
+def test_name_that_a_wildcard_answers_for_is_not_shown_as_an_outage(
+    is_rejected: bool, impact: str
+) -> None:
+    world = started(balancer(SHOP, A))
+    if is_rejected:
+        assert world.command("drop", *world.held()).ok
+    model = ViewModel()
+    model.apply(parsed(b"".join(snapshot_chunks(1, sight(world.status)))))
+    rows = RowFormatter(model, Terminal(width=120, colour=True, unicode=True))
+    [[_, (text, _)]] = client_impact_lines(model, rows)
+    assert text == f"clients may be affected: {SHOP} {impact}"

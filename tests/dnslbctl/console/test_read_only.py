@@ -1,0 +1,65 @@
+"""A console for people who only look, and what is seen as text for those who do not look."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from dnslbctl.client import Client
+from dnslbctl.console.app import _KEYS
+from dnslbctl.console.connection import DaemonConnection
+from tests.dnslbctl.console.driver import Hands, drive, driven
+from tests.dnslbctl.console.fault_proxy import wire
+from tests.dnslbctl.daemon import Daemon
+
+
+def test_no_key_of_a_read_only_console_changes_anything(
+    tmp_path: Path, daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+
+    async def main() -> None:
+        async with wire(tmp_path / "w", daemon.path) as between:
+
+            async def hand(hands: Hands) -> None:
+                for pane in "12345":
+                    for key in _KEYS:
+                        if key in ("q", "colon"):
+                            continue
+                        await hands.press(pane, key)
+                        while hands.forms or hands.console.focused.id == "words":
+                            await hands.press("escape")
+                        assert "READ-ONLY" in hands.rows()[0]
+                assert any("read-only" in said for said in hands.told)
+
+            client = DaemonConnection([Client(str(between.path), 10.0)], read_only=True)
+            await driven(client, hand, read_only=True)
+            assert not [first for first in between.requests if "POST" in first]
+
+    asyncio.run(main())
+    assert [path.name for path in tmp_path.glob("*.txt")] == []
+
+
+def test_the_screen_is_saved_as_text(
+    tmp_path: Path, daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+
+    def saved() -> str:
+        (path,) = tmp_path.glob("dnslb-*.txt")
+        return path.rename(tmp_path / "read").read_text()
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("e")
+        assert f"saved as {tmp_path}/dnslb-" in hands.told[0]
+        text = saved()
+        assert "ACTION REQUIRED" in text
+        assert "ams-3 has been silent" in text
+        await hands.press("w")
+        await hands.until_shown("in DNS   198.51.100.10")
+        await hands.press("e")
+        assert "in DNS   198.51.100.10" in saved()
+
+    drive(daemon.path, hand)

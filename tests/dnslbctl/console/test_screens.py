@@ -1,0 +1,438 @@
+"""Whole screens as text, held against those in golden/: every pane, election, size and state.
+
+`DNSLB_GOLDEN=write` writes them anew; a changed one is committed only by whoever can explain its
+difference. The clock stands still, and the daemon's pictures are those of `sample_data`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from textual.color import Color
+from textual.message import Message
+from textual.message_pump import MessagePump
+
+from dnslb.model.election.cluster import ClusterView, MemberView
+from dnslb.model.views.status import StatusAlert
+from dnslbctl.console.columns import columns
+from dnslbctl.console.panes import header_content
+from dnslbctl.console.rows import RowFormatter
+from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, ViewModel
+from dnslbctl.text.output import Terminal
+from tests.dnslbctl.console.driver import Hands, drive, driven
+from tests.dnslbctl.console.fault_proxy import wire
+from tests.dnslbctl.console.sample_data import CROWD, LONG_IDS, PAUSED, RAFT
+from tests.dnslbctl.daemon import Daemon
+from tests.doubles.operations import WALL
+
+GOLDEN = Path(__file__).with_name("golden")
+SMALL, LARGE = (80, 24), (200, 60)
+
+
+def hold(hands: Hands, name: str) -> None:
+    """The screen as it is, against the golden one of this name."""
+    shown = "\n".join(hands.rows()) + "\n"
+    path = GOLDEN / f"{name}.txt"
+    if os.environ.get("DNSLB_GOLDEN") == "write":
+        path.write_text(shown)
+    assert shown == path.read_text(), f"{path.name} differs; the screen is:\n{shown}"
+
+
+async def resize(hands: Hands, size: tuple[int, int]) -> None:
+    await hands.pilot.resize_terminal(*size)
+    await hands.settle()
+
+
+@pytest.mark.parametrize("election", ["raft", "k8s", "singleton"])
+def test_panes_match_golden_screens_at_small_and_large_size(daemon: Daemon, election: str) -> None:
+    async def hand(hands: Hands) -> None:
+        for key in "12345":
+            await hands.press(key)
+            hold(hands, f"{election}-80-{key}")
+        await resize(hands, LARGE)
+        await hands.press("2", "down", "down")
+        await hands.until_shown(
+            "fra-1  ✓ up", "not reporting; its last vote was up", "ttl 30  5f1c9a02"
+        )
+        hold(hands, f"{election}-200")
+        await resize(hands, SMALL)
+        hold(hands, f"{election}-80-back")
+
+    drive(daemon.path, hand)
+
+
+@pytest.mark.parametrize("election", ["long"])
+def test_a_lost_voter_is_seen_beside_long_ids(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        await hands.press("3")
+        for name in LONG_IDS:
+            assert f"{name} " in hands.text
+        assert "voters 2/3" in hands.rows()[0]
+        hold(hands, "long-80-3")
+        await resize(hands, LARGE)
+        assert "voters 2/3" in hands.rows()[0]
+        await hands.until_shown("not reporting; its last vote was down", "ttl 30  5f1c9a02")
+        hold(hands, "long-200")
+
+    drive(daemon.path, hand)
+
+
+def test_screen_matches_golden_with_delayed_message_handling(
+    daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """`Hands.settle` waits for all of it."""
+    handle = MessagePump._dispatch_message
+
+    async def handle_late(pump: MessagePump, message: Message) -> None:
+        for _ in range(100):
+            await asyncio.sleep(0)
+        await handle(pump, message)
+
+    monkeypatch.setattr(MessagePump, "_dispatch_message", handle_late)
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("3")
+        hold(hands, "raft-80-3")
+
+    drive(daemon.path, hand)
+
+
+def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
+    steps: list[tuple[str, tuple[str, ...]]] = [
+        ("drain", ("2", "down", "down", "d")),
+        ("force", ("2", "f")),
+        ("pause", ("2", "p")),
+        ("decide", ("4", "x", "right")),
+        ("release", ("1", "down", "down", "x", "right")),
+        ("sync", ("S",)),
+        ("transfer", ("t",)),
+        ("help", ("question_mark",)),
+        ("why", ("2", "g", "w")),
+        ("endpoint", ("2", "g", "down", "enter")),
+    ]
+
+    async def hand(hands: Hands) -> None:
+        for name, keys in steps:
+            await hands.press(*keys)
+            await hands.until(lambda: "loading" not in hands.text)
+            hold(hands, name)
+            await hands.press("escape", "1", "g")
+        await hands.press("2", "slash")
+        await hands.write("api down")
+        hold(hands, "filter")
+        await hands.press("enter", "escape", "s")
+        hold(hands, "by-name")
+        await hands.press("left")
+        hold(hands, "folded")
+
+    drive(daemon.path, hand)
+
+
+def test_filter_text_is_not_interpreted_as_markup(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        for pane in "24":
+            await hands.press(pane, "slash")
+            await hands.write("100% [/x")
+            assert "filter: 100% [/x" in hands.text
+            await hands.write("] [bold]y")
+            assert "filter: 100% [/x] [bold]y" in hands.text
+            await hands.press("escape")
+
+    drive(daemon.path, hand)
+
+
+def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        for key in "12345":
+            await hands.press(key)
+            assert hands.text.isascii(), hands.text
+        for keys in (("4", "x"), ("2", "d"), ("question_mark",), ("2", "w"), ("3", "t")):
+            await hands.press(*keys)
+            await hands.until(lambda: "loading" not in hands.text)
+            assert hands.text.isascii(), hands.text
+            await hands.press("escape")
+        # What was said above ends after some seconds, on a slow machine before this picture.
+        hands.console.clear_notifications()
+        await hands.until(lambda: "select a" not in hands.text)
+        await hands.press("4", "x")
+        hold(hands, "ascii-decide")
+        await hands.press("escape", "colon")
+        await hands.until_shown("Add a voter")
+        assert hands.text.isascii(), hands.text
+        await hands.press("escape")
+        hands.console.clear_notifications()
+        hands.console.notify("told")
+        await hands.until_shown("told")
+        assert hands.text.isascii(), hands.text
+        hands.console.clear_notifications()
+        await hands.until(lambda: "told" not in hands.text)
+        await resize(hands, LARGE)
+        await hands.until_shown("not reporting; its last vote was")
+        hold(hands, "ascii-200")
+        assert hands.text.isascii(), hands.text
+
+    drive(daemon.path, hand, unicode=False)
+
+
+def test_no_color_mode_renders_without_colour(
+    daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """And what is bad stands out all the same."""
+    monkeypatch.setenv("NO_COLOR", "1")
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("2")
+        exported = hands.console.export_screenshot()
+        # The three dots of the window that Rich draws around it are not ours.
+        found = {*re.findall(r"fill[:=] ?\"?(#[0-9a-f]{6})", exported)}
+        found -= {"#ff5f57", "#febc2e", "#28c840"}
+        assert len(found) > 2
+        for code in found:
+            red, green, blue = Color.parse(code).rgb
+            assert max(red, green, blue) - min(red, green, blue) <= 3, code
+        assert "[ACTION REQUIRED]" in hands.text
+        assert "[2 Endpoints]" in hands.text
+
+    drive(daemon.path, hand, colour=False)
+
+
+def test_console_renders_at_extreme_terminal_sizes(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        for size in ((20, 6), (40, 12), (200, 60)):
+            await resize(hands, size)
+            for key in ("1", "2", "d", "escape", "z", "question_mark", "escape", "z"):
+                await hands.press(key)
+            assert len(hands.rows()) == size[1]
+
+    drive(daemon.path, hand)
+
+
+def test_paused_screen_matches_golden(daemon: Daemon) -> None:
+    daemon.shown.show(PAUSED)
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("4")
+        hold(hands, "paused")
+
+    drive(daemon.path, hand)
+
+
+def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> None:
+    """Beside what else must not be overlooked."""
+    shop = CROWD.loadbalancers["shop.example.org"]
+    dead = {"198.51.100.10": WALL - 671, "198.51.100.11": WALL - 2}
+    lbs = {**CROWD.loadbalancers, shop.name: replace(shop, down_since=dead)}
+    daemon.shown.show(replace(CROWD, loadbalancers=lbs, gate="no full round yet"))
+
+    async def hand(hands: Hands) -> None:
+        told = "3 failed addresses are in DNS for shop.example.org and api.example.org."
+        await hands.until_shown(told, "no full round yet")
+        just_died = replace(shop, down_since={"198.51.100.11": WALL - 2})
+        daemon.shown.show(replace(CROWD, loadbalancers={shop.name: just_died}))
+        await hands.until_shown("impact      clients are affected: some clients of shop")
+        assert "in DNS for" not in hands.text
+
+    drive(daemon.path, hand)
+
+
+@pytest.mark.parametrize("election", ["k8s"])
+def test_unknown_lease_holder_is_shown_as_unknown(daemon: Daemon) -> None:
+    us = MemberView("fra-1", "", "voter", "candidate", True, "0.1.0")
+    daemon.shown.members = ClusterView("candidate", 7, None, (us,))
+    daemon.shown.show(replace(CROWD, attention=()))
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("3")
+        assert "no instance is known to hold the Lease" in hands.text
+
+    drive(daemon.path, hand)
+
+
+@pytest.mark.parametrize("election", ["raft"])
+def test_reopened_pane_never_shows_stale_content(
+    daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On a busy machine its first picture may stand for a second."""
+
+    async def hand(hands: Hands) -> None:
+        await hands.press("3", "1")
+        members = tuple(replace(m, reached=m.is_self) for m in RAFT.members)
+        daemon.shown.members = replace(RAFT, role="candidate", leader=None, members=members)
+        await hands.until_shown("quorum 2 not met")
+        monkeypatch.setattr(hands.console, "call_after_refresh", lambda *_: True)
+        await hands.press("3")
+        assert "quorum 2 not met" in hands.text
+
+    drive(daemon.path, hand)
+
+
+def test_closed_write_gate_is_shown_only_on_leader(daemon: Daemon) -> None:
+    """A follower's own keeps nothing from DNS: the leader writes."""
+    daemon.shown.show(replace(CROWD, gate="no full round yet"))
+    leads = daemon.shown.members
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("updates have not started", "no full round yet")
+        daemon.shown.members = replace(leads, role="follower")
+        daemon.shown.show(replace(CROWD, revision=CROWD.revision + 1, gate="no full round yet"))
+        await hands.until(lambda: "updates have not started" not in hands.text)
+
+    drive(daemon.path, hand)
+
+
+def test_banner_adds_no_full_stop_after_question_mark() -> None:
+    rows = RowFormatter(ViewModel(), Terminal(width=80, colour=True, unicode=True))
+    for why, said in (
+        ("is dnslb running?", "is dnslb running? R"),
+        ("it is gone", "it is gone. R"),
+    ):
+        banner = header_content.banner(rows, header_content.Disconnection(why, None))
+        assert banner is not None
+        assert said in banner[0]
+
+
+def test_endpoint_shows_its_check_only_if_its_address_has_several() -> None:
+    row = EndpointRow(
+        "http://192.0.2.1:80/up?a=b", "192.0.2.1", "up", "living", True, "", "u", None, 0, 0, ""
+    )
+    rows = [row, row._replace(endpoint="tcp://192.0.2.1:22"), row._replace(address="203.0.113.1")]
+    picture = ViewModel()
+    picture.lbs["a"] = BalancerModel("a", {}, rows)
+    assert [picture.display_name(("a", one.id)) for one in rows] == [
+        "192.0.2.1 (http://192.0.2.1:80/up?a=b)",
+        "192.0.2.1 (tcp://192.0.2.1:22)",
+        "203.0.113.1",
+    ]
+
+
+def test_uptime_advances_without_status_updates(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        before = hands.rows()[0].partition("  uptime ")[2].split()[0]
+        hands.clock_s[0] += 3 * 86400
+        hands.console.paint()
+        await hands.settle()
+        after = hands.rows()[0].partition("  uptime ")[2].split()[0]
+        assert before
+        assert after.endswith("d")
+        assert after != before
+
+    drive(daemon.path, hand, size=LARGE)
+
+
+@pytest.mark.parametrize(
+    ("names", "heads"),
+    [
+        (("identifier_1", "identifier_2"), ["…tifier_1", "…tifier_2"]),
+        (("fra-1", "ams-3"), ["fra-1", "ams-3"]),
+    ],
+)
+def test_agent_column_titles_are_distinct(names: tuple[str, ...], heads: list[str]) -> None:
+    seen = ViewModel()
+    seen.agents = [{"name": name} for name in names]  # type: ignore[typeddict-item]
+    found = [
+        column.title
+        for column in columns(
+            "endpoints", RowFormatter(seen, Terminal(width=120, colour=True, unicode=True)), 120
+        )
+    ]
+    assert found[2 : 2 + len(names)] == heads
+
+
+def test_the_column_of_one_agent_s_votes_is_called_vote() -> None:
+    seen = ViewModel()
+    seen.agents = [{"name": "solo"}]  # type: ignore[typeddict-item]
+    rows = RowFormatter(seen, Terminal(width=80, colour=True, unicode=True))
+    found = columns("endpoints", rows, 76)
+    assert [column.title for column in found] == ["endpoint", "state", "vote", "dns", "age"]
+
+
+def test_a_member_that_waits_says_what_to_do(daemon: Daemon) -> None:
+    us = MemberView("fra-1", "10.20.1.5:3648", "nonvoter", "waiting", True, "0.1.0")
+    daemon.shown.members = ClusterView("waiting", None, None, (us,))
+    step = "at a member: dnslbctl raft add_voter fra-1 10.20.1.5:3648 0"
+    waits = StatusAlert("info", "raft-waiting", "fra-1", WALL, "fra-1 waits to be added", step)
+    daemon.shown.show(replace(CROWD, attention=(waits,)))
+
+    async def hand(hands: Hands) -> None:
+        text = " ".join(hands.text.split())
+        assert f"fra-1 is waiting to be added to a cluster. At {step[3:]}" in text
+        assert "voters" not in hands.rows()[0]
+
+    drive(daemon.path, hand)
+
+
+def test_key_hints_show_action_of_x_for_selected_row(daemon: Daemon) -> None:
+    async def hand(hands: Hands) -> None:
+        shown = []
+        await hands.until_shown("press x")
+        for _ in range(4):
+            shown.append(hands.rows()[-1].partition("w Why")[0].strip())
+            assert bool(shown[-1]) == ("press x" in hands.text)
+            await hands.press("down")
+        assert shown == ["x Review", "x Troubleshoot", "x Release", ""]
+
+    drive(daemon.path, hand)
+
+
+def test_console_keeps_last_status_and_reconnects_after_daemon_outage(
+    tmp_path: Path, daemon: Daemon
+) -> None:
+    async def main() -> None:
+        async with wire(tmp_path / "w", daemon.path) as between:
+
+            async def hand(hands: Hands) -> None:
+                await hands.press("2", "down", "down")
+                await between.cut()
+                await hands.until_shown("STALE", "NO CONNECTION")
+                hands.clock_s[0] += 37
+                hands.console.paint()
+                shown = hands.text.replace(str(between.path), "SOCKET")
+                assert "Showing data from 37s ago" in " ".join(shown.split())
+                assert " 192.0.2.10 " in shown, "the last picture stays"
+                await hands.press("d")
+                await hands.until_shown("commands are disabled: no connection")
+                assert hands.forms == 0
+                await between.start()
+                await hands.until_shown("ACTION REQUIRED")
+                assert "NO CONNECTION" not in hands.text
+                assert hands.rows()[8].startswith("│>"), "the cursor is where it was"
+
+            await driven(between.path, hand)
+
+    asyncio.run(main())
+
+
+def test_console_started_before_daemon_waits_and_connects(tmp_path: Path, daemon: Daemon) -> None:
+    async def main() -> None:
+        between = wire(tmp_path / "w", daemon.path)
+
+        async def hand(hands: Hands) -> None:
+            await hands.until_shown("CONNECTING", "cannot reach the daemon: socket")
+            for key in (
+                "2",
+                "3",
+                "4",
+                "5",
+                "z",
+                "s",
+                "d",
+                "p",
+                "x",
+                "t",
+                "w",
+                "enter",
+                "left",
+                "y",
+            ):
+                await hands.press(key)
+            async with between:
+                await hands.until_shown("ACTION REQUIRED")
+
+        await driven(tmp_path / "w", hand, connected=False)
+
+    asyncio.run(main())

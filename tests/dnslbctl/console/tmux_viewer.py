@@ -1,0 +1,96 @@
+"""A console that somebody looks at, in a small terminal and in a large one.
+
+``python tests/dnslbctl/console/screenshots.py --incidents DIRECTORY`` saves its screens.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import time
+from pathlib import Path
+
+from rich.console import Console
+from rich.terminal_theme import DEFAULT_TERMINAL_THEME, SVG_EXPORT_THEME
+from rich.text import Text
+
+from tests.dnslbctl.console.tmux import Tmux
+from tests.patience import looks
+
+SMALL, LARGE = (80, 24), (200, 60)
+PICTURES_IN, LOOK = "DNSLB_TEST_PICTURES", "DNSLB_TEST_LOOK"
+"""The directory of the pictures, without which none are made; and one of `READ_ROLES`."""
+LOOKS: dict[str, dict[str, str]] = {
+    "colour": {},
+    "mono": {"NO_COLOR": "1"},
+    "light": {"DNSLB_THEME": "light"},
+}
+ESCAPE_S = 0.5
+"""The console waits a little less for the rest of a key that begins like Escape."""
+PAINTED_S = 1.0
+"""After a change of size the panes follow the header. Only pictures need all of them."""
+_OPEN = ("esc closes", " Cancel ", " Close ")
+"""One of these stands in each form and page."""
+
+
+class Watch:
+    """``name``: of the pictures."""
+
+    def __init__(self, tmux: Tmux, name: str) -> None:
+        self.tmux = tmux
+        self._name = name
+        self._seen = 0
+
+    def sees(self, *texts: str) -> None:
+        """All of it is readable, in each of the two terminals."""
+        self._seen += 1
+        for size in (LARGE, SMALL):
+            self.resize(*size)
+            self.tmux.until_shown(*texts)
+            self._keep(size)
+
+    def resize(self, width: int, height: int) -> None:
+        """Resize the terminal, and wait until the header fills the new width."""
+        self.tmux.resize(width, height)
+        self.tmux.until(lambda screen: len(screen.partition("\n")[0].rstrip()) == width - 1)
+
+    def press(self, key: str, *texts: str) -> None:
+        """One key leads to all of this."""
+        self.tmux.keys(key)
+        self.sees(*texts)
+
+    def back(self) -> None:
+        """Closes the form or the page that is open. The console reads Escape and a key that comes
+        along as another key, and paints what is below a form first, so one look is not enough."""
+        self.tmux.until(_is_covered)
+        for in_time in looks():
+            self.tmux.keys("Escape")
+            self.tmux.until(lambda screen: not _is_covered(screen))
+            time.sleep(ESCAPE_S)
+            if not _is_covered(self.tmux.screen):
+                break
+            assert in_time, self.tmux.screen
+
+    def _keep(self, size: tuple[int, int]) -> None:
+        if (directory := os.environ.get(PICTURES_IN)) is None:
+            return
+        time.sleep(PAINTED_S)
+        width, height = size
+        screen = Console(width=width, height=height, record=True, file=io.StringIO())
+        screen.print(Text.from_ansi(self.tmux.painted.rstrip("\n")), no_wrap=True, crop=True)
+        path = Path(directory, f"{self._name}-{self._seen}-{width}x{height}.svg")
+        theme = DEFAULT_TERMINAL_THEME if _look() == "light" else SVG_EXPORT_THEME
+        path.write_text(screen.export_svg(title=path.stem, theme=theme))
+
+
+def _is_covered(screen: str) -> bool:
+    return any(word in screen for word in _OPEN)
+
+
+def _look() -> str:
+    return os.environ.get(LOOK, "colour")
+
+
+def environ() -> dict[str, str]:
+    """What makes a console look as the pictures are to show it."""
+    return LOOKS[_look()]

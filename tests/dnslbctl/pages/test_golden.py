@@ -1,0 +1,149 @@
+"""What the verbs print, as whole pages held against those in golden/.
+
+`DNSLB_GOLDEN=write` writes them anew; a changed one is committed only by whoever can explain its
+difference. `cat` shows those with colours as a terminal does.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from dnslb.api import messages
+from dnslb.control.history.queries import HistoryResult
+from dnslbctl.__main__ import main
+from tests.dnslbctl.daemon import Daemon
+from tests.dnslbctl.sample_data import SCENES
+from tests.doubles.operations import Shown
+
+GOLDEN = Path(__file__).with_name("golden")
+
+
+class Page(NamedTuple):
+    """``columns`` None: it is read by a program, not at a terminal."""
+
+    scene: str
+    line: str
+    columns: int | None = 100
+    look: str = "plain"
+    code: int = 0
+
+    @property
+    def name(self) -> str:
+        words = "-".join(self.line.replace("--", "").replace("/", "").split())
+        width = "pipe" if self.columns is None else str(self.columns)
+        look = "" if self.look == "plain" else f"-{self.look}"
+        return f"{self.scene}-{words}-{width}{look}"
+
+
+PAGES = (
+    *(Page("crowd", line) for line in ("status", "members", "endpoints", "changes", "overrides")),
+    *(Page("crowd", line, 60) for line in ("status", "members", "endpoints", "changes")),
+    *(Page("crowd", line, 80, "ascii") for line in ("status", "endpoints", "changes", "why api")),
+    *(Page("crowd", line, 130, "colour") for line in ("status", "members", "endpoints", "changes")),
+    *(Page("crowd", f"why {name}", 130, "colour") for name in ("api", "shop")),
+    *(Page("crowd", f"why {name}") for name in ("img", "192.0.2.12", "www --at 5m")),
+    *(Page("crowd", line, None) for line in ("status", "endpoints --state down", "changes")),
+    Page("crowd", "status --check", code=1),
+    Page("crowd", "endpoints --sort state", 140),
+    Page("crowd", "events"),
+    *(Page("trouble", line) for line in ("status", "endpoints", "overrides", "why www")),
+    Page("trouble", "changes", look="ascii"),
+    Page("trouble", "status --check", look="colour", code=1),
+    Page("outage", "status"),
+    Page("outage", "status --check", code=1),
+    *(Page("sites", line) for line in ("status", "endpoints", "changes --all", "why www")),
+    *(Page("sites", line, 130, "colour") for line in ("status", "endpoints api")),
+    Page("sites", "drain 192.0.2.1 --reason power"),
+    Page("sites", "why 192.0.2.1", 140),
+    *(Page("follower", line) for line in ("status", "members")),
+    Page("follower", "status --check", code=1),
+    Page("unread", "status"),
+    Page("unpublished", "status"),
+    *(Page("frozen", line) for line in ("status", "endpoints", "why www", "why new")),
+    *(Page("well", line, 60) for line in ("status", "status --check", "availability")),
+    *(Page("well", line) for line in ("overrides", "availability", "events", "why www")),
+    Page("well", "changes", look="colour"),
+    Page("well", "events", look="colour"),
+    *(Page("nothing", line) for line in ("status", "endpoints")),
+    Page("removed", "status", look="colour"),
+    Page("removed", "status --check", code=4),
+    Page("dry-run", "status", look="colour"),
+    Page("dry-run", "status --check", code=4),
+    Page("dry-run", "availability"),
+)
+
+
+class Journal:
+    """``rows``: what it says of availability."""
+
+    def __init__(self, rows: Sequence[messages.Availability]) -> None:
+        self._rows = rows
+
+    async def availability(self, since_wall: float, now_wall: float) -> HistoryResult[object]:
+        return HistoryResult(self._rows)
+
+
+@pytest.fixture(scope="module")
+def sockets(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Path]]:
+    """The control socket of the daemon of a scene. All end together, since each takes a second."""
+    daemons: dict[str, Daemon] = {}
+
+    def socket_of(name: str) -> Path:
+        if name not in daemons:
+            scene = SCENES[name]
+            shown = Shown(scene.status, scene.entries, scene.members)
+            past = None if scene.availability is None else Journal(scene.availability)
+            path = tmp_path_factory.mktemp(name) / "s"
+            daemons[name] = Daemon(
+                path, shown, scene.info, scene.round_trip_s, scene.status_of, past
+            )
+            daemons[name].start()
+        return daemons[name].path
+
+    yield socket_of
+    for daemon in daemons.values():
+        daemon.stop_soon()
+    for daemon in daemons.values():
+        daemon.stop()
+        assert daemon.errors == []
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+def test_output_matches_the_golden_file(
+    page: Page,
+    sockets: Callable[[str], Path],
+    monkeypatch: pytest.MonkeyPatch,
+    capfdbinary: pytest.CaptureFixture[bytes],
+) -> None:
+    def size(_: int) -> os.terminal_size:
+        if page.columns is None:
+            raise OSError
+        return os.terminal_size((page.columns, 50))
+
+    monkeypatch.setattr(os, "get_terminal_size", size)
+    for name, value in {
+        "TERM": "xterm",
+        "LC_ALL": "C.UTF-8",
+        "NO_COLOR": "" if page.look == "colour" else "1",
+        "DNSLB_ASCII": str(int(page.look == "ascii")),
+        "DNSLB_SOCKET": str(sockets(page.scene)),
+    }.items():
+        monkeypatch.setenv(name, value)
+    code = main(page.line.split())
+    printed = capfdbinary.readouterr()
+    assert code == page.code
+    assert re.fullmatch(rb"(dnslbctl: showing \S+, a partial match for \w+\n)?", printed.err)
+    path = GOLDEN / f"{page.name}.txt"
+    if os.environ.get("DNSLB_GOLDEN") == "write":
+        path.write_bytes(printed.out)
+    assert printed.out.decode() == path.read_text(), f"{path.name} differs"
+
+
+def test_every_golden_file_has_a_test_case() -> None:
+    assert {path.stem for path in GOLDEN.iterdir()} == {page.name for page in PAGES}

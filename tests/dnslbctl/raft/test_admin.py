@@ -1,0 +1,238 @@
+"""The command ``raftadmin``, held against what Jille/raftadmin prints and how it ends."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from dnslb.cli.certificates.ca import CertificateRequest
+from dnslb.errors import CommandRefused, NoLeader
+from dnslb.model.election.cluster import ClusterReply
+from dnslb.net.tls import TlsFiles
+from dnslbctl.raft.admin import quoted, to_snake
+from tests.dnslbctl.members import Member, Pki, Tried, options, running
+from tests.doubles.operations import Shown, picture
+from tests.patience import PATIENCE_S
+from tests.system.ports import free_port
+
+ROOT = Path(__file__).resolve().parents[3]
+SERVERS = [
+    {"suffrage": "VOTER", "id": "a", "address": "a:3648"},
+    {"suffrage": "NONVOTER", "id": "b", "address": "b:3648"},
+]
+
+
+def logged(text: str) -> str:
+    """Messages without their times, which each must have; tokens are replaced."""
+    parts = re.split(r"(?m)^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", text)
+    assert parts[0] == ""
+    return re.sub(r'"[0-9a-f]{40}"', "TOKEN", "".join(parts))
+
+
+def answer(member: Member, **values: Any) -> None:
+    member.shown.cluster_answer = ClusterReply(("for people",), values)
+
+
+def test_membership_change_is_logged_as_two_calls_like_the_original(
+    plain: Member, tried: Tried
+) -> None:
+    answer(plain, index=3)
+    code, out, err = tried.raftadmin(plain.address, "add_voter", "b", "b:3648", "0")
+    assert (code, out) == (0, "for people\n")
+    assert logged(err) == (
+        'Invoking AddVoter(id:  "b"\naddress:  "b:3648"\n)\n'
+        "Response: operation_token:  TOKEN\n"
+        "Invoking Await(operation_token:  TOKEN\n)\n"
+        "Response: index:  3\n"
+    )
+    (command,) = plain.shown.cluster_commands
+    assert (command.name, command.arguments) == ("add_voter", ("b", "b:3648", "0"))
+
+
+@pytest.mark.parametrize(
+    ("command", "values", "response"),
+    [
+        ("leader", {"id": "a", "address": "a:3648"}, 'address:  "a:3648"\n'),
+        ("state", {"state": "FOLLOWER"}, "\n"),
+        ("state", {"state": "LEADER"}, "state:  LEADER\n"),
+        ("last_contact", {"unix_nano": 7}, "unix_nano:  7\n"),
+        ("applied_index", {"index": 9}, "index:  9\n"),
+        ("forget x", {"ok": True}, "\n"),
+        (
+            "get_configuration",
+            {"servers": SERVERS, "index": 3},
+            (
+                'servers:  {\n  id:  "a"\n  address:  "a:3648"\n}\n'
+                'servers:  {\n  suffrage:  NONVOTER\n  id:  "b"\n  address:  "b:3648"\n}\n'
+            ),
+        ),
+        (
+            "stats",
+            {"term": 2, "state": "Leader"},
+            (
+                'stats:  {\n  key:  "state"\n  value:  "Leader"\n}\n'
+                'stats:  {\n  key:  "term"\n  value:  "2"\n}\n'
+            ),
+        ),
+    ],
+)
+def test_responses_are_logged_in_the_original_format(
+    plain: Member, tried: Tried, command: str, values: dict[str, Any], response: str
+) -> None:
+    answer(plain, **values)
+    code, out, err = tried.raftadmin(plain.address, *command.split())
+    assert (code, out) == (0, "for people\n")
+    assert logged(err).partition("Response: ")[2] == response
+
+
+@pytest.mark.parametrize("refusal", [CommandRefused("b does not lead."), NoLeader("none leads")])
+def test_refusal_is_logged_in_the_response_error_field(
+    plain: Member, tried: Tried, refusal: CommandRefused
+) -> None:
+    plain.shown.cluster_answer = refusal
+    code, out, err = tried.raftadmin(plain.address, "remove_server", "b", "0")
+    assert (code, out) == (0, "")
+    assert logged(err).endswith(f'Response: error:  "{refusal}"\n')
+    # There is no response that could say so.
+    code, out, err = tried.raftadmin(plain.address, "last_contact")
+    assert (code, out) == (1, "")
+    assert logged(err).endswith(f"rpc error: {refusal}\n")
+
+
+def test_permission_denied_exits_with_1(tmp_path: Path, tried: Tried) -> None:
+    pki = Pki(tmp_path / "pki")
+    viewer = options(pki.issue(CertificateRequest("eve", "viewer")))
+    files: TlsFiles = pki.member("fra-1")
+    member = Member(tmp_path / "s", files, shown=Shown(picture()))
+    with running(member):
+        answer(member, id="fra-1", address="fra-1:3648")
+        assert tried.raftadmin(*viewer, member.address, "leader")[0] == 0
+        code, _, err = tried.raftadmin(*viewer, member.address, "shutdown")
+        assert code == 1
+        assert "rpc error: 'eve' at 127.0.0.1:" in err
+        # Without a certificate nothing is waited for either.
+        assert tried.raftadmin(member.address, "leader")[0] == 1
+
+
+def test_leader_json_and_async_options_are_supported(plain: Member, tried: Tried) -> None:
+    answer(plain, id="a", address="a:3648")
+    multi = f"multi:///{plain.address}"
+    for words in (
+        ("--leader", multi),
+        ("-leader", "--health_check_service", "Example", plain.address),
+        ("-leader=true", "-health_check_service=quis.RaftLeader", multi),
+        ("-leader=false", "--", plain.address),
+    ):
+        assert tried.raftadmin(*words, "leader")[0] == 0
+    code, out, err = tried.raftadmin("-json", plain.address, "leader")
+    assert (code, json.loads(out), err) == (0, {"id": "a", "address": "a:3648"}, "")
+    answer(plain, operation_token="4a86")
+    _, _, err = tried.raftadmin("-async", plain.address, "barrier")
+    assert logged(err) == 'Invoking Barrier()\nResponse: operation_token:  "4a86"\n'
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "said"),
+    [
+        ("", 1, "Usage: raftadmin <host:port> <command> <args...>\nCommands: add_nonvoter, "),
+        ("a:1", 1, "Usage: raftadmin <host:port> <command> <args...>\nCommands: add_nonvoter, "),
+        ("a:1 add_voter b", 1, "Usage: raftadmin <host:port> add_voter <id> <address> <previous"),
+        ("a:1 addvoter b b:1 0", 1, "Unknown command 'addvoter'"),
+        ("a:1 demote_voter b x", 1, "previous_index: expected a whole number, not 'x'"),
+        ("a leader", 1, "--address: invalid address 'a'"),
+        ("-nonsense a:1 leader", 2, "unknown option '-nonsense'"),
+        ("-leader=maybe a:1 leader", 2, "-leader: expected true or false, not 'maybe'"),
+        ("-timeout x a:1 leader", 2, "--timeout: invalid duration 'x'"),
+        ("-timeout", 2, "-timeout requires a value"),
+        ("-ca x a:1 leader", 2, "--ca, --crt and --key must be given together"),
+    ],
+)
+def test_invalid_arguments_give_an_error_and_exit_code(
+    words: str, code: int, said: str, tried: Tried
+) -> None:
+    found, out, err = tried.raftadmin(*words.split())
+    assert (found, out) == (code, "")
+    assert logged(err).startswith(said)
+
+
+def test_command_names_are_normalized_and_strings_quoted() -> None:
+    for word in ("AddVoter", "add_voter", "add-voter", "addVoter", "add.voter"):
+        assert to_snake(word) == "add_voter"
+    assert quoted('a "b"\\\n\x01é') == '"a \\"b\\"\\\\\\n\\u0001é"'
+
+
+RAFTADMIN = """
+set -e
+raftadmin() { "$PYTHON" -c 'import sys; from dnslbctl.__main__ import raftadmin as run
+sys.exit(run())' "$@"; }
+"""
+SCRIPT = f"""{RAFTADMIN}
+raftadmin $A add_voter nodeB $B 0 2>&1 | grep --line-buffered -o -e Waiting -e 'Response: index: *3'
+raftadmin --leader multi:///$A,$B AddVoter nodeC $C 0 2>&1 | grep -c Invoking
+"""
+
+
+def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
+    """The commands in the Go program's README."""
+    member = Member(tmp_path / "s", shown=Shown(picture()), port=free_port())
+    answer(member, index=3)
+    where = {"A": member.address, "B": "127.0.0.1:2", "C": "127.0.0.1:3", "PYTHON": sys.executable}
+    script = subprocess.Popen(
+        ["bash", "-c", SCRIPT],
+        env={**os.environ, **where, "PYTHONPATH": str(ROOT)},
+        stdout=subprocess.PIPE,
+        text=True,
+    )
+    assert script.stdout is not None
+    assert script.stdout.readline() == "Waiting\n"
+    with running(member):
+        out, _ = script.communicate(timeout=PATIENCE_S)
+    assert (script.returncode, out) == (0, "Response: index:  3\n2\n")
+
+
+@pytest.mark.parametrize(
+    ("redirection", "times"), [("2>/dev/null", 1), ("2>&1", 0), ("&>out; cat out", 0)]
+)
+def test_response_appears_once_when_stdout_and_stderr_are_merged(
+    plain: Member, tmp_path: Path, redirection: str, times: int
+) -> None:
+    answer(plain, id="a", address="a:3648")
+    out = subprocess.run(
+        ["bash", "-c", f"{RAFTADMIN} raftadmin {plain.address} leader {redirection}"],
+        cwd=tmp_path,
+        env={**os.environ, "PYTHON": sys.executable, "PYTHONPATH": str(ROOT)},
+        stdout=subprocess.PIPE,
+        text=True,
+        timeout=PATIENCE_S,
+        check=True,
+    ).stdout
+    assert out.count("for people") == times
+    assert out.count('Response: address:  "a:3648"') == 1 - times
+
+
+def test_waiting_for_a_member_ends_at_the_timeout(tried: Tried) -> None:
+    nobody = f"127.0.0.1:{free_port()}"
+    for words, refused, advice in (
+        ((nobody,), f"connection refused at {nobody}", "Only Raft members"),
+        (("-leader", nobody), f"{nobody}: connection refused", "their Raft addresses"),
+    ):
+        code, _, err = tried.raftadmin("-timeout", "1", *words, "leader")
+        assert code == 1
+        assert logged(err).startswith("Waiting: cannot reach ")
+        assert refused in err
+        assert err.count(advice) == 1
+
+
+@pytest.mark.parametrize("words", ["--help", "-leader -h"])
+def test_help_prints_the_usage_on_standard_error(words: str, tried: Tried) -> None:
+    code, out, err = tried.raftadmin(*words.split())
+    assert (code, out) == (2, "")
+    assert err.startswith("Usage: raftadmin [options] <host:port> <command> <args...>\n")
+    assert "  add_voter ID ADDRESS PREVIOUS_INDEX\n" in err

@@ -1,0 +1,324 @@
+"""Daemons for the approved pages of the verbs: with something of everything that a page can say.
+
+Nothing here is decided by the controller; it is what the daemon could show.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+
+from dnslb.api import messages
+from dnslb.control.serializers import (
+    HttpStatusLookup,
+    InstanceInfo,
+    RoundTripLookup,
+    no_http_status,
+    no_round_trip,
+)
+from dnslb.model.dns.records import RRsetKey, ServerLag
+from dnslb.model.election.cluster import ClusterView, MemberView
+from dnslb.model.operator_commands import OperatorState, Override, Pause
+from dnslb.model.views.status import (
+    Decision,
+    EndpointView,
+    LogEntry,
+    SiteCounts,
+    SiteView,
+    Status,
+    ZoneView,
+)
+from tests.dnslbctl.console import sample_data
+from tests.doubles.operations import (
+    ALONE,
+    ANSWERED,
+    INFO,
+    NOW,
+    WALL,
+    change,
+    entry,
+    ep,
+    lb,
+    picture,
+    row,
+)
+
+
+@dataclass(frozen=True)
+class Scene:
+    """``availability``: what the journal says of it; None: there is no journal."""
+
+    status: Status
+    info: InstanceInfo = field(default_factory=lambda: INFO)
+    members: ClusterView = ALONE
+    entries: tuple[LogEntry, ...] = ()
+    round_trip_s: RoundTripLookup = no_round_trip
+    status_of: HttpStatusLookup = no_http_status
+    availability: Sequence[messages.Availability] | None = None
+
+
+def at_site(site: str, view: EndpointView) -> EndpointView:
+    return view._replace(endpoint=replace(view.endpoint, site=site))
+
+
+# ------------------------------------------------------------------------------- something is wrong
+
+DRAIN = Override(
+    "www.example.org", "tcp://192.0.2.3:80", "drain", "kernel", "kim", WALL - 60, WALL + 3600
+)
+TROUBLE = picture(
+    lb(
+        "www.example.org",
+        ep("tcp://192.0.2.1:80"),
+        ep("tcp://192.0.2.2:80", "down", reason="3 of 3 agents say down (connection refused)"),
+        ep(
+            "tcp://192.0.2.3:80",
+            counts_as="drained",
+            published=False,
+            override=DRAIN,
+            reason="drained by kim: kernel; 3 of 3 agents say up",
+        ),
+        state="degraded",
+        sentence="1 of 3 addresses live",
+        history=(Decision(WALL - 600, ("192.0.2.1", "192.0.2.2"), "verdict", "2 addresses live"),),
+    ),
+    lb(
+        "shop.example.org",
+        ep("http://[2001:db8::1]:80/ready", "down", published=True, reason="3 of 3 say down"),
+        state="down",
+        sentence="none of 1 addresses lives, so the published set stays (when-all-down keep)",
+        published=("2001:db8::1",),
+    ),
+    changes=(
+        change("held1", state="held", reason="more than may leave within one window"),
+        change("wait1", not_before_wall=WALL + 5),
+        change("fail1", state="failed", attempts=2, error="the provider refuses the key"),
+        change("done1", state="applied", applied_wall=WALL - 60, before=(), after=("192.0.2.1",)),
+    ),
+    attention=(
+        row(subject="shop.example.org"),
+        row("warning", "released", "old.example.org"),
+        row("info", "disagreement", "www.example.org"),
+        row("info", "degraded", "www.example.org"),
+    ),
+    zones={
+        "example.org": ZoneView(
+            "example.org", WALL - 30, None, False, 2, "the provider answers 503", "next try in 8 s"
+        )
+    },
+    operator=OperatorState(
+        overrides={DRAIN.key: DRAIN},
+        pauses={"example.org": Pause("example.org", "provider moves", "lee", WALL, WALL + 600)},
+    ),
+)
+
+# ------------------------------------------------------------------------------------ an outage
+
+_OUTAGE = row(kind="outage", subject="192.0.2.1")._replace(
+    sentence="26 of 40 endpoints died at once: 20 withdrawn, 6 held", next="approve 1 2"
+)
+_OUTAGE_BEFORE = row("info", "outage", "192.0.2.9")._replace(
+    sentence="192.0.2.9 of api died", next=""
+)
+OUTAGE = picture(
+    attention=(
+        _OUTAGE,
+        row(kind="held-withdrawal", subject="held1")._replace(part_of="192.0.2.1"),
+        row("info", "disagreement")._replace(part_of="192.0.2.1"),
+        _OUTAGE_BEFORE,
+        *(row("info", "not-verified", f"z{i}.example") for i in range(12)),
+    )
+)
+
+# ------------------------------------------------------- sites, servers that lag, dead addresses
+
+_SITE_DRAIN = Override("", "site:fra", "drain", "power", "kim", WALL - 90_000, None)
+_FORCE = Override("", "tcp://192.0.2.7:80", "force-up", "it lies", "lee", WALL - 60, WALL + 60)
+_PLAIN = ep("tcp://192.0.2.8:80", asks="https://www.example.org/")
+_SITED = tuple(
+    lb(
+        f"{name}.example.org",
+        at_site("fra", ep("tcp://192.0.2.1:80", override=_SITE_DRAIN, counts_as="drained")),
+        at_site("ham", ep("tcp://192.0.2.2:80", "down", published=True, settles_wall=WALL + 9)),
+        at_site("ham", ep("tcp://192.0.2.7:80", "unknown", override=_FORCE, counts_as="living")),
+        _PLAIN if name == "www" else ep("tcp://192.0.2.6:80"),
+        down_since={"192.0.2.2": WALL - 90},
+        published=("192.0.2.2", "192.0.2.6"),
+        desired=("192.0.2.6", "192.0.2.9"),
+        state="degraded",
+        sources=("pods.example.org",),
+    )
+    for name in ("www", "api", "img", "mail", "shop")
+)
+_LAG = ServerLag(
+    "ns2.example.org (192.0.2.53)",
+    silent=False,
+    sentence="answers 192.0.2.1 (TTL 60) for www.example.org A",
+    names=("www.example.org A",),
+    count=1,
+    since_wall=WALL - 12,
+    overdue=False,
+)
+_DEAF = replace(
+    _LAG, server="ns3", silent=True, sentence="does not answer within 2 s", count=1001, overdue=True
+)
+SITES = picture(
+    *_SITED,
+    zones={
+        "example.org": replace(
+            ANSWERED,
+            provider="hidden",
+            in_flight=True,
+            lagging=(_LAG, _DEAF),
+            unasked=("ns4 has no address", "ns5 answers REFUSED"),
+            not_serving=("ns5 answers REFUSED",),
+            answered={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")},
+        ),
+        "example.net": replace(ANSWERED, name="example.net", unverified="-verify-servers is off"),
+        "example.com": ZoneView("example.com", None, None, False, 0, None, None, unverified="off"),
+    },
+    changes=(
+        change("done1", state="applied", applied_wall=WALL - 6, plan_id="5f1c.7"),
+        change(
+            "done2",
+            state="published",
+            created_wall=WALL - 70,
+            applied_wall=WALL - 69.5,
+            published_wall=WALL - 67,
+            failed_to_applied_s=0.5,
+            ttl_before=300,
+        ),
+        change("done3", zone="example.com", state="published", published_wall=WALL - 5),
+        change("blind", zone="example.net", state="applied", applied_wall=WALL - 6),
+        change("same1", state="superseded", after=("192.0.2.1", "192.0.2.2")),
+        change("many1", state="applying", before=tuple("abcdef"), after=("g",)),
+    ),
+    operator=OperatorState(
+        overrides={
+            one.key: one
+            for one in (
+                _SITE_DRAIN,
+                _FORCE,
+                *(replace(DRAIN, endpoint=f"tcp://192.0.2.{i}:80") for i in range(100, 125)),
+            )
+        }
+    ),
+    sites=(
+        SiteView("fra", 5, SiteCounts(5, 5, 0, 0), _SITE_DRAIN),
+        SiteView("ham", 5, SiteCounts(10, 5, 5, 5), None),
+        SiteView("ber", 1, SiteCounts(1, 1, 0, 1), None),
+    ),
+)
+
+# ------------------------------------------------------------------ a follower of a raft cluster
+
+
+def _follower() -> Scene:
+    status = sample_data.CROWD
+    first, second, third = status.agents
+    agents = (
+        replace(first, suspect=True),
+        replace(second, fresh=False, seen_mono=None, report=None),
+        third,
+    )
+    members = tuple(
+        replace(one, role="leader" if one.id == "fra-2" else "follower", is_self=one.id == "fra-1")
+        for one in sample_data.RAFT.members
+    )
+    unseen = MemberView("ber-5", "10.20.5.5:3648", "voter", "follower", False, "0.1.0")
+    cluster = replace(
+        sample_data.RAFT,
+        role="follower",
+        leader=("fra-2", "10.20.2.5:3648"),
+        members=(*members, unseen, replace(unseen, id="gone-6", reached=False)),
+    )
+    lacks = replace(status, agents=agents, lease=None, gate="no full round yet")
+    return Scene(lacks, sample_data.info("raft"), cluster)
+
+
+# ------------------------------------------------------------------------------ a name alone
+
+_FROZEN = picture(
+    lb(
+        "www.example.org",
+        ep("tcp://192.0.2.1:80"),
+        zone=None,
+        desired=("192.0.2.1", "192.0.2.9"),
+        published=("192.0.2.1", "192.0.2.2"),
+        frozen="its evaluation failed",
+        sentence="its evaluation failed",
+    ),
+    lb("new.example.org", ep("tcp://192.0.2.3:80", "unknown"), published=None, state="unknown"),
+    gate="waiting for a full round",
+)
+
+
+def _row(lb: str, endpoint: str | None, available: float | None, **given: object) -> object:
+    return {
+        "lb": lb,
+        "endpoint": endpoint,
+        "address": endpoint and "192.0.2.1",
+        "available": available,
+        "up_seconds": 86_400.0,
+        "down_seconds": 0.0,
+        "unknown_seconds": 0.0,
+        "outages": 0,
+        "longest_outage_seconds": 0.0,
+        "withdrawal_seconds": None,
+        "covers_since": "2025-12-30T00:00:00Z",
+        **given,
+    }
+
+
+_AVAILABILITY = [
+    _row("www.example.org", None, 1),
+    _row(
+        *("www.example.org", "tcp://192.0.2.1:80", 0.999537),
+        down_seconds=40.0,
+        outages=2,
+        longest_outage_seconds=31.5,
+        withdrawal_seconds=1.25,
+    ),
+    _row("api.example.org", None, None, unknown_seconds=86_400.0),
+]
+
+_UNREAD = picture(
+    *(
+        lb(f"n{i:02}.example.org", ep("tcp://192.0.2.1:80"), state="unknown", published=None)
+        for i in range(25)
+    )
+)
+_WELL = picture(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+_NOTHING = picture(agents=(), zones={}, gate="no full round from a quorum of agents yet")
+
+SCENES = {
+    "crowd": Scene(
+        sample_data.CROWD,
+        sample_data.info("raft"),
+        sample_data.RAFT,
+        sample_data.ENTRIES,
+        sample_data.round_trip_s,
+        lambda monitor: 200 if monitor.protocol == "http" else 0,
+    ),
+    "trouble": Scene(TROUBLE),
+    "outage": Scene(OUTAGE),
+    "sites": Scene(SITES),
+    "follower": _follower(),
+    "frozen": Scene(_FROZEN),
+    "well": Scene(
+        _WELL,
+        replace(INFO, fenced=True),
+        entries=(entry("www.example.org \x1b[2J is down"), entry("two", member="fra-2")),
+        availability=_AVAILABILITY,  # type: ignore[arg-type]
+    ),
+    "unread": Scene(_UNREAD),
+    "unpublished": Scene(_UNREAD, replace(INFO, provider=None)),
+    "nothing": Scene(_NOTHING, replace(INFO, provider=None, owner_id=None)),
+    "removed": Scene(_WELL, replace(INFO, election="raft"), ClusterView("removed", 3, None, ())),
+    "dry-run": Scene(
+        replace(_WELL, dry_run=True, lease=None, gate=None),
+        members=replace(ALONE, leader=None),
+        availability=(),
+    ),
+}
+assert NOW.wall == WALL

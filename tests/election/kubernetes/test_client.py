@@ -1,0 +1,261 @@
+"""The client: every call against a real API server, and injected faults against the double."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from contextlib import aclosing
+from pathlib import Path
+
+import pytest
+
+from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind, Payload
+from dnslb.election.kubernetes.client import KubernetesClient
+from dnslb.errors import (
+    KubernetesConflict,
+    KubernetesError,
+    KubernetesInvalidResponse,
+    KubernetesOutcomeUnknown,
+    KubernetesRefusal,
+    KubernetesTemporary,
+    KubernetesThrottled,
+)
+from dnslb.net.kubernetes.session import connector
+from tests.doubles.kubernetes_api.calls_and_faults import Fault
+from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
+from tests.doubles.kubernetes_api.serving import serving
+from tests.doubles.pki import Authority
+from tests.election.kubernetes.real_client import real_client
+from tests.system.kube_namespace import Namespace
+
+SPEC: Payload = {
+    "holderIdentity": "a_1",
+    "leaseDurationSeconds": 15,
+    "acquireTime": "2026-11-25T19:00:00.000000Z",
+    "renewTime": "2026-11-25T19:00:00.120000Z",
+    "leaseTransitions": 3,
+}
+
+# --------------------------------------------------------------------------------- every call
+
+
+async def test_lease_spec_round_trips_through_create_read_and_replace(kube: Namespace) -> None:
+    async with real_client(kube) as client:
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+        made = await client.create(ObjectKind.LEASE, NAME, SPEC)
+        assert made.payload == SPEC
+        assert await client.read(ObjectKind.LEASE, NAME) == made
+        renewed = {**SPEC, "renewTime": "2026-11-25T19:00:02.000000Z"}
+        replaced = await client.replace(made, renewed)
+        assert replaced.payload == renewed
+        assert replaced.uid == made.uid
+        assert replaced.resource_version != made.resource_version
+        assert await client.read(ObjectKind.LEASE, NAME) == replaced
+
+
+async def test_configmap_text_round_trips(kube: Namespace) -> None:
+    async with real_client(kube) as client:
+        text = json.dumps({"ü": "\n\x7f"}) * 1000
+        made = await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": text})
+        assert made.payload == {"state": text}
+        assert (await client.replace(made, {"state": "x"})).payload == {"state": "x"}
+
+
+async def test_replace_keeps_fields_added_by_other_clients(kube: Namespace) -> None:
+    async with real_client(kube) as client:
+        await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x"})
+        kube.patch(
+            "ConfigMap", NAME, binaryData={"other": "AAAA"}, metadata={"labels": {"team": "dns"}}
+        )
+        found = await client.read(ObjectKind.CONFIG_MAP, NAME)
+        assert found is not None
+        await client.replace(found, {"state": "y"})
+        stored = kube.get("ConfigMap", NAME)
+        assert stored["metadata"]["labels"]["team"] == "dns"
+        assert (stored["binaryData"], stored["data"]) == ({"other": "AAAA"}, {"state": "y"})
+
+
+# ------------------------------------------------------------------------------ compare and set
+
+
+async def test_only_the_version_that_was_read_is_replaced(kube: Namespace) -> None:
+    async with real_client(kube) as client:
+        made = await client.create(ObjectKind.LEASE, NAME, SPEC)
+        await client.replace(made, {**SPEC, "leaseTransitions": 4})
+        with pytest.raises(
+            KubernetesConflict, match=f"409 for the request to update Lease {kube.name}/"
+        ):
+            await client.replace(made, SPEC)
+        with pytest.raises(KubernetesConflict, match="already exists"):
+            await client.create(ObjectKind.LEASE, NAME, SPEC)
+
+
+@pytest.mark.parametrize("kind", list(ObjectKind))
+async def test_replace_of_a_deleted_or_recreated_object_is_a_conflict(
+    kube: Namespace, kind: ObjectKind
+) -> None:
+    kind_name = {ObjectKind.LEASE: "Lease", ObjectKind.CONFIG_MAP: "ConfigMap"}[kind]
+    async with real_client(kube) as client:
+        made = await client.create(kind, NAME, {})
+        kube.delete(kind_name, NAME)
+        with pytest.raises(KubernetesConflict):
+            await client.replace(made, {})
+        assert kube.get(kind_name, NAME) is None
+        anew = await client.create(kind, NAME, {})
+        stale = KubernetesObject(kind, NAME, made.uid, anew.resource_version, {}, {})
+        with pytest.raises(KubernetesConflict, match="UID"):
+            await client.replace(stale, {})
+
+
+# -------------------------------------------------------------------------------- what goes wrong
+
+
+async def test_429_raises_throttled_with_the_retry_after_time(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        client = world.client()
+        world.api.faults.append(Fault(status=429, headers={"retry-after": "7"}))
+        with pytest.raises(KubernetesThrottled, match="returned 429") as caught:
+            await client.read(ObjectKind.LEASE, NAME)
+        assert caught.value.retry_after_s == 7.0
+        assert world.statuses() == [("get", 429)]
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        Fault(status=500),
+        Fault(status=503),
+        Fault(status=504),
+        Fault(reset=True),
+        Fault(hangs_up=True),
+        Fault(reset=True, lands=True),
+        Fault(status=500, lands=True),
+        Fault(status=200, body=b"<html>", lands=True),
+        Fault(status=200, body=b"{}", lands=True),
+        Fault(status=302, headers={"location": "https://127.0.0.1:1/"}),
+    ],
+    ids=str,
+)
+async def test_bad_response_makes_a_write_unknown_and_a_read_an_error(
+    tmp_path: Path, fault: Fault
+) -> None:
+    fault.times = 2
+    async with serving(tmp_path) as world:
+        client = world.client()
+        made = await client.create(ObjectKind.LEASE, NAME, SPEC)
+        world.api.faults.append(fault)
+        with pytest.raises(KubernetesOutcomeUnknown):
+            await client.replace(made, {**SPEC, "leaseTransitions": 4})
+        with pytest.raises(KubernetesError) as caught:
+            await client.read(ObjectKind.LEASE, NAME)
+        assert isinstance(caught.value, KubernetesTemporary | KubernetesInvalidResponse)
+        assert not isinstance(caught.value, KubernetesOutcomeUnknown)
+        found = await client.read(ObjectKind.LEASE, NAME)
+        assert found is not None
+        assert found.payload["leaseTransitions"] == (4 if fault.lands else 3)
+        verbs = [seen.verb for seen in world.api.seen]
+        assert verbs == ["create", "update", "get", "get"], "a request was sent twice"
+
+
+async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
+    tmp_path: Path,
+) -> None:
+    async with serving(tmp_path) as world:
+        server = "https://127.0.0.1:1"
+        client = world.client(world.place.kubeconfig("x", {"token": "t"}, server=server))
+        with pytest.raises(
+            KubernetesTemporary, match=r"Cannot connect to .* request to get Lease dns/dnslb: Conn"
+        ):
+            await client.read(ObjectKind.LEASE, NAME)
+        with pytest.raises(KubernetesTemporary) as caught:
+            await client.create(ObjectKind.LEASE, NAME, SPEC)
+        assert not isinstance(caught.value, KubernetesOutcomeUnknown), "it was never sent"
+
+
+async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        other = Authority(tmp_path / "other").ca_file
+        client = world.client(world.place.kubeconfig("x", {"token": "t"}, ca=other))
+        with pytest.raises(KubernetesTemporary, match="certificate failed verification") as caught:
+            await client.create(ObjectKind.LEASE, NAME, SPEC)
+        assert not isinstance(caught.value, KubernetesOutcomeUnknown)
+        assert world.api.seen == []
+
+
+@pytest.mark.parametrize(
+    ("verb", "kind"), [("get", ObjectKind.LEASE), ("create", ObjectKind.CONFIG_MAP)]
+)
+async def test_forbidden_error_names_the_missing_permission(
+    kube: Namespace, verb: str, kind: ObjectKind
+) -> None:
+    async with real_client(kube, rules=[]) as client:
+        with pytest.raises(KubernetesRefusal) as caught:
+            await (client.read(kind, NAME) if verb == "get" else client.create(kind, NAME, {}))
+        said = str(caught.value)
+        assert f'{kube.name}:dnslb" cannot {verb} resource' in said
+        assert f"dnslb's Role in namespace {kube.name} must allow {verb}" in said
+        # The Role is for one name, which nobody can be given who creates.
+        assert (f"/{NAME} -n {kube.name}" in said) == (verb == "get")
+        assert (kube.directory / "dnslb.token").read_text() not in said
+
+
+async def test_missing_namespace_is_reported_as_an_error(kube: Namespace) -> None:
+    """Only an account with cluster-wide permissions gets this far."""
+    path = kube.server.write_kubeconfig(kube.directory / "admin", kube.server.admin_token, "absent")
+    async with aclosing(KubernetesClient("absent", connector(path))) as client:
+        with pytest.raises(KubernetesRefusal, match="Namespace absent does not exist"):
+            await client.create(ObjectKind.LEASE, NAME, SPEC)
+
+
+@pytest.mark.parametrize("body", [b"404 page not found\n", b'{"kind":"Status","code":404}', b""])
+async def test_unrelated_404_is_not_treated_as_a_missing_lease(tmp_path: Path, body: bytes) -> None:
+    async with serving(tmp_path) as world:
+        world.api.faults.append(Fault(status=404, body=body))
+        with pytest.raises(KubernetesRefusal, match="returned 404"):
+            await world.client().read(ObjectKind.LEASE, NAME)
+
+
+async def test_a_config_map_that_is_too_large_is_refused(kube: Namespace) -> None:
+    async with real_client(kube) as client:
+        with pytest.raises(KubernetesRefusal, match=r"Too long: .* 1048576 bytes"):
+            await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x" * 1024 * 1025})
+        with pytest.raises(KubernetesRefusal, match="returned 413"):
+            await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x" * 4 * 1024 * 1024})
+
+
+def lease(**said: object) -> bytes:
+    """A Lease as it should be, but for what is said."""
+    metadata = {"name": NAME, "namespace": NAMESPACE, "uid": "u", "resourceVersion": "1"}
+    for key in {*metadata} & {*said}:
+        metadata[key] = str(said.pop(key))
+    whole = {"kind": "Lease", "apiVersion": "coordination.k8s.io/v1", "metadata": metadata}
+    return json.dumps({**whole, **said}).encode()
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        b"",
+        b"[]",
+        b"{",
+        b"\xff\xfe",
+        b"[" * 100_000,
+        lease(kind="ConfigMap"),
+        lease(apiVersion="v1"),
+        lease(name="other"),
+        lease(namespace="other"),
+        lease(spec=[]),
+        lease(uid=""),
+        lease(resourceVersion=""),
+        lease(metadata=None),
+        b'{"x":"' + b"x" * 5 * 1024 * 1024 + b'"}',
+    ],
+    ids=itertools.count(),
+)
+async def test_unparsable_response_raises_an_invalid_response_error(
+    tmp_path: Path, body: bytes
+) -> None:
+    async with serving(tmp_path) as world:
+        world.api.faults.append(Fault(status=200, body=body))
+        with pytest.raises(KubernetesInvalidResponse):
+            await world.client().read(ObjectKind.LEASE, NAME)

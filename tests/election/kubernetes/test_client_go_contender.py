@@ -1,0 +1,104 @@
+"""dnslb and client-go's leader election compete for one Lease on a real API server.
+
+kube-scheduler is the client-go contender: its Lease can be chosen, and it releases it on SIGTERM.
+"""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import subprocess
+from collections.abc import Callable
+
+import pytest
+import trio
+
+from dnslb.election.kubernetes.client import KubernetesClient
+from dnslb.election.kubernetes.lease import LeaseTiming
+from dnslb.net.clock import Clock
+from dnslb.net.kubernetes.session import connector
+from tests.election.kubernetes.elector_harness import Member
+from tests.election.kubernetes.memory_api import MemoryServer
+from tests.system.kube_namespace import Namespace
+
+CONTENDER = "kube-scheduler"
+TIMING = LeaseTiming(6, 4.0, 0.5)
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(not shutil.which(CONTENDER), reason=f"there is no {CONTENDER} on the path"),
+]
+
+
+class Go:
+    """A kube-scheduler process. It has no pods to schedule."""
+
+    def __init__(self, kube: Namespace, name: str) -> None:
+        self._log = kube.directory / f"{name}.log"
+        kubeconfig = kube.server.write_kubeconfig(
+            self._log.with_suffix(".kubeconfig"), kube.server.admin_token, kube.name
+        )
+        flags = [
+            f"--kubeconfig={kubeconfig}",
+            "--secure-port=0",
+            "--leader-elect-resource-name=dnslb",
+            f"--leader-elect-resource-namespace={kube.name}",
+            f"--leader-elect-lease-duration={TIMING.duration_s}s",
+            "--leader-elect-renew-deadline=4s",
+            "--leader-elect-retry-period=500ms",
+        ]
+        with self._log.open("wb") as log:
+            command = ["setpriv", "--pdeathsig=KILL", CONTENDER, *flags]
+            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+
+    def has_led(self) -> bool:
+        return "successfully acquired lease" in self._log.read_text().lower()
+
+    def end(self, number: int) -> None:
+        self.process.send_signal(number)
+        self.process.wait()
+
+
+def holder(kube: Namespace) -> str:
+    return kube.get("Lease", "dnslb")["spec"]["holderIdentity"]
+
+
+async def wait_for(what: Callable[[], bool]) -> None:
+    with trio.fail_after(60):
+        while not what():  # noqa: ASYNC110 - another process
+            await trio.sleep(0.01)
+
+
+async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(kube: Namespace) -> None:
+    """Released by either it is taken by the other; killed, it is waited for."""
+    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
+    first = Go(kube, "first")
+    await wait_for(first.has_led)
+    ours = Member(MemoryServer(), "ours", timing=TIMING, clock=Clock())
+    ours.use(client)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ours.run)
+        await wait_for(lambda: ours.contest.holder == holder(kube))
+        await trio.sleep(TIMING.duration_s + 1)
+        assert not ours.holds()
+        first.end(signal.SIGTERM)
+        await wait_for(ours.holds)
+        assert ours.lease is not None
+        assert ours.lease.term == 1
+        second = Go(kube, "second")
+        await trio.sleep(TIMING.duration_s + 1)
+        assert ours.holds()
+        assert not second.has_led()
+        await ours.elector.leave()
+        await wait_for(second.has_led)
+        nursery.cancel_scope.cancel()
+    heir = Member(MemoryServer(), "heir", timing=TIMING, clock=Clock())
+    heir.use(client)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(heir.run)
+        await wait_for(lambda: heir.contest.holder == holder(kube))
+        second.end(signal.SIGKILL)
+        await wait_for(heir.holds)
+        assert heir.lease is not None
+        assert heir.lease.term == 3
+        nursery.cancel_scope.cancel()
+    await client.aclose()

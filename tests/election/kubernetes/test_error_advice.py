@@ -1,0 +1,122 @@
+"""The next step of a row about the API server fits what went wrong with it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+import trio.lowlevel
+from trio.testing import MockClock
+
+from dnslb.election.kubernetes.api_codec import ObjectKind
+from dnslb.election.kubernetes.client import KubernetesClient
+from dnslb.election.kubernetes.error_advice import next_step
+from dnslb.election.kubernetes.state_store import NOTICE
+from dnslb.errors import (
+    DnslbError,
+    KubernetesError,
+    KubernetesInvalidResponse,
+    KubernetesOutcomeUnknown,
+    KubernetesRefusal,
+    KubernetesTemporary,
+    KubernetesThrottled,
+    StoreError,
+)
+from dnslb.net.kubernetes.session import connector
+from tests.conformance.state_store import Published
+from tests.doubles.kubernetes_api.calls_and_faults import Fault
+from tests.doubles.kubernetes_api.direct import Mishap
+from tests.doubles.kubernetes_api.serving import serving
+from tests.election.kubernetes.elector_harness import Member
+from tests.election.kubernetes.memory_api import MemoryServer
+from tests.election.kubernetes.state_store_harness import NAME, NAMESPACE, Ground
+
+ROLE = "dnslb's Role"
+KINDS: list[tuple[DnslbError, str]] = [
+    (KubernetesTemporary("nothing listens there."), "network path to it, and TLS"),
+    (KubernetesOutcomeUnknown("the line broke."), "network path to it, and TLS"),
+    (KubernetesThrottled("429."), "load on the API server"),
+    (KubernetesInvalidResponse("of no use."), "a proxy or another server may"),
+    (KubernetesRefusal("no credentials."), "credentials in the kubeconfig"),
+    (KubernetesRefusal("401.", 401), "credentials in the kubeconfig"),
+    (KubernetesRefusal("403.", 403), ROLE),
+    (KubernetesRefusal("404.", 404), "namespace dns"),
+    (StoreError("damaged."), "kubectl get configmap -n dns"),
+]
+
+
+@pytest.mark.parametrize(("error", "step"), KINDS)
+def test_advice_matches_the_error_and_mentions_the_role_only_if_forbidden(
+    error: DnslbError, step: str
+) -> None:
+    said = next_step(error, NAMESPACE)
+    assert step in said
+    assert (ROLE in said) == (step == ROLE)
+
+
+@pytest.mark.parametrize(("error", "step"), KINDS[:-1])
+async def test_state_alert_includes_the_advice_for_the_api_error(
+    autojump_clock: MockClock, error: DnslbError, step: str
+) -> None:
+    assert isinstance(error, KubernetesError)
+    holder = Ground().holder("a")
+    holder.door.mishaps = [Mishap("get", error)]
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(holder.store.run, Published())
+        await trio.sleep(0.1)
+        said = holder.alerts.steps[NOTICE]
+        assert step in said
+        assert said.endswith("; until then, DNS is not updated by this instance")
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("error", "step"), KINDS[:-1])
+async def test_lease_and_watch_alerts_include_the_advice_for_the_api_error(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, error: DnslbError, step: str
+) -> None:
+    def watch(kind: ObjectKind, name: str) -> None:
+        raise error
+
+    async def read(kind: ObjectKind, name: str) -> None:
+        await trio.lowlevel.checkpoint()
+        raise error
+
+    member = Member(MemoryServer(), "a")
+    monkeypatch.setattr(member.door, "watch", watch)
+    monkeypatch.setattr(member.door, "read", read)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(member.run)
+        await trio.sleep(60)
+        assert step in member.board.steps["kubernetes"]
+        assert "only if another instance holds it" in member.board.steps["kubernetes"]
+        if isinstance(error, KubernetesRefusal):
+            assert step in member.board.steps["kubernetes-watch"]
+        nursery.cancel_scope.cancel()
+
+
+def test_advice_for_an_unclaimed_state_follows_the_underlying_cause() -> None:
+    for cause, step in KINDS[:-1]:
+        error = StoreError("is not claimed.")
+        error.__cause__ = cause
+        assert step in next_step(error, NAMESPACE)
+
+
+async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: Path) -> None:
+    """As real calls raise it: nobody listens, no good token, no right."""
+    async with serving(tmp_path) as world:
+        found: dict[int | str, KubernetesError] = {}
+        for status in (401, 403):
+            world.api.faults.append(Fault(status=status, body=b"", times=2))
+            with pytest.raises(KubernetesRefusal) as refused:
+                await world.client().read(ObjectKind.LEASE, NAME)
+            found[status] = refused.value
+            world.api.faults.clear()
+        path = world.place.kubeconfig("gone", {"token": "x"}, server="https://127.0.0.1:1")
+        with pytest.raises(KubernetesTemporary) as gone:
+            await KubernetesClient(NAMESPACE, connector(path)).read(ObjectKind.LEASE, NAME)
+        found["gone"] = gone.value
+        steps = {key: next_step(error, NAMESPACE) for key, error in found.items()}
+        assert "credentials" in steps[401]
+        assert ROLE in steps[403]
+        assert "network" in steps["gone"]

@@ -1,0 +1,162 @@
+"""Odd answers of an API server, or of a proxy before it: a call fails, a watch goes on."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.election.kubernetes import client as kubernetes_client
+from dnslb.election.kubernetes.api_codec import ObjectKind
+from dnslb.errors import KubernetesError, KubernetesOutcomeUnknown
+from dnslb.net.backoff import Backoff
+from dnslb.net.kubernetes import threads
+from tests.doubles.kubernetes_api.calls_and_faults import Fault, Framing
+from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
+from tests.doubles.kubernetes_api.kinds import LEASES
+from tests.doubles.kubernetes_api.serving import World, idle, serving
+
+FRAMINGS: tuple[Framing, ...] = ("kept", "closed", "unframed", "http/1.0")
+_HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n"
+_CHUNKED = _HEAD + b"Transfer-Encoding: chunked\r\n\r\n"
+ODD = {
+    "nothing": b"",
+    "no-http": b"SSH-2.0-OpenSSH_9.2\r\n",
+    "http-2": b"\x00\x00\x12\x04\x00\x00\x00\x00\x00",
+    "half-a-head": b"HTTP/1.1 200 OK\r\nContent-Ty",
+    "no-headers": b"HTTP/1.1 200 OK\r\n\r\n",
+    "empty": _HEAD + b"Content-Length: 0\r\n\r\n",
+    "empty-and-closed": _HEAD + b"Content-Length: 0\r\nConnection: close\r\n\r\n",
+    "no-content": b"HTTP/1.1 204 No Content\r\n\r\n",
+    "not-modified": b"HTTP/1.1 304 Not Modified\r\n\r\n",
+    "switching": b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n",
+    "continue": b"HTTP/1.1 100 Continue\r\n\r\n",
+    "status-999": b"HTTP/1.1 999 What\r\n\r\n",
+    "status-of-words": b"HTTP/1.1 good OK\r\n\r\n",
+    "short-of-its-length": _HEAD + b'Content-Length: 99\r\n\r\n{"type":',
+    "two-lengths": _HEAD + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\n{}",
+    "length-of-words": _HEAD + b"Content-Length: long\r\n\r\n{}",
+    "negative-length": _HEAD + b"Content-Length: -1\r\n\r\n{}",
+    "length-and-chunks": _HEAD
+    + b"Content-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+    "chunk-of-words": _CHUNKED + b"what\r\n{}",
+    "half-a-chunk": _CHUNKED + b'ff\r\n{"type":"ADDED","obj',
+    "no-last-chunk": _CHUNKED + b"3\r\n{}\n\r\n",
+    "long-chunk-line": _CHUNKED + b"1" * 70_000,
+    "negative-chunk": _CHUNKED + b"-5\r\n{}\r\n",
+    "compressed": _HEAD + b"Content-Encoding: gzip\r\nContent-Length: 2\r\n\r\n\x1f\x8b",
+    "many-headers": b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 200 + b"\r\n",
+    "long-header": b"HTTP/1.1 200 OK\r\nA: " + b"b" * 70_000 + b"\r\n\r\n",
+    "odd-headers": b"HTTP/1.1 200 OK\r\n: x\r\nno colon\r\n\xff\xfe: \x00\r\n\r\n",
+    "redirect": b"HTTP/1.1 302 Found\r\nLocation: http://[\r\nContent-Length: 0\r\n\r\n",
+    "busy": b"HTTP/1.1 429 Busy\r\nRetry-After: soon\r\nContent-Length: 0\r\n\r\n",
+    "gone": b"HTTP/1.1 410 Gone\r\nConnection: close\r\n\r\n",
+}
+
+
+def put(world: World, transitions: int) -> None:
+    """Somebody else makes the Lease, or replaces it."""
+    objects, key = world.api.objects, (LEASES.name, NAMESPACE, NAME)
+    document = {
+        "kind": "Lease",
+        "apiVersion": LEASES.api_version,
+        "metadata": {"name": NAME},
+        "spec": {"leaseTransitions": transitions},
+    }
+    if key not in objects.stored:
+        objects.create(LEASES, NAMESPACE, document, 0)
+        return
+    document["metadata"] = objects.stored[key]["metadata"]
+    objects.replace(LEASES, NAMESPACE, NAME, document, 0)
+
+
+@pytest.mark.parametrize("framing", FRAMINGS)
+async def test_idle_watch_stays_open_with_every_http_framing(
+    tmp_path: Path, framing: Framing, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Through a silence that is longer than a call may take, without another request."""
+    monkeypatch.setattr(threads, "CALL_S_MAX", 0.5)
+    async with serving(tmp_path) as world:
+        client = world.client()
+        await client.load_config()
+        world.api.framing = framing
+        put(world, 1)
+        async with client.watch(ObjectKind.LEASE, NAME) as changes:
+            assert (await anext(changes)) is not None
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(_put_once_watched, world, 2, 0.8)
+                found = await anext(changes)
+        assert found is not None
+        assert found.payload == {"leaseTransitions": 2}
+        assert [seen.verb for seen in world.api.seen] == ["list", "watch"]
+        await idle(client)
+
+
+@pytest.mark.parametrize("framing", FRAMINGS)
+async def test_calls_succeed_with_every_http_framing(tmp_path: Path, framing: Framing) -> None:
+    async with serving(tmp_path) as world:
+        world.api.framing = framing
+        client = world.client()
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+        made = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
+        replaced = await client.replace(made, {"leaseTransitions": 2})
+        assert await client.read(ObjectKind.LEASE, NAME) == replaced
+
+
+async def test_malformed_response_raises_a_kubernetes_error(
+    tmp_path: Path, subtests: pytest.Subtests
+) -> None:
+    async with serving(tmp_path) as world:
+        client = world.client()
+        made = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
+        for name, raw in ODD.items():
+            with subtests.test(name):
+                world.api.faults.append(Fault(raw=raw, times=2))
+                with pytest.raises(KubernetesError):
+                    await client.read(ObjectKind.LEASE, NAME)
+                with pytest.raises(KubernetesError) as caught:
+                    await client.replace(made, {"leaseTransitions": 2})
+                # But for a refusal nobody knows whether it was written.
+                is_refusal = raw.startswith(b"HTTP/1.1 429")
+                assert isinstance(caught.value, KubernetesOutcomeUnknown) != is_refusal
+        assert await client.read(ObjectKind.LEASE, NAME) == made
+
+
+async def test_watch_survives_malformed_responses(
+    tmp_path: Path, subtests: pytest.Subtests, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(kubernetes_client, "_AGAIN", Backoff(first_s=0.01, max_s=0.01))
+    async with serving(tmp_path) as world:
+        client = world.client()
+        put(world, 0)
+        for number, (name, raw) in enumerate(ODD.items(), 1):
+            with subtests.test(name):
+                world.api.faults.append(Fault(verb="watch", raw=raw))
+                async with client.watch(ObjectKind.LEASE, NAME) as changes:
+                    assert (await anext(changes)) is not None
+                    async with trio.open_nursery() as nursery:
+                        nursery.start_soon(_put_once_watched, world, number)
+                        async for found in changes:
+                            assert found is not None
+                            if found.payload == {"leaseTransitions": number}:
+                                break
+
+
+async def test_throttled_watch_honors_retry_after(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        busy = Fault(verb="watch", status=429, headers={"retry-after": "1"})
+        world.api.faults.append(busy)
+        put(world, 1)
+        async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
+            for _ in range(2):
+                assert (await anext(changes)) is not None
+        refused, again = world.api.seen[1:]
+        assert (refused.status, again.verb) == (429, "list")
+        assert again.at - refused.at >= 1.0
+
+
+async def _put_once_watched(world: World, transitions: int, after_s: float = 0.0) -> None:
+    await world.api.wait_watched()
+    await trio.sleep(after_s)
+    put(world, transitions)

@@ -1,0 +1,101 @@
+"""The client, the state store and the elector against a real API server."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from dnslb.election.kubernetes.api_codec import ObjectKind
+from dnslb.election.kubernetes.client import KubernetesClient
+from dnslb.election.kubernetes.lease import LeaseTiming, from_spec
+from dnslb.election.kubernetes.state_store import KubernetesStateStore
+from dnslb.errors import KubernetesConflict, KubernetesRefusal
+from dnslb.net.clock import Clock
+from dnslb.net.kubernetes.session import connector
+from tests.conformance.state_store import CHANGES, applied, running
+from tests.election.kubernetes.elector_harness import Member, wait_holder
+from tests.election.kubernetes.memory_api import MemoryServer
+from tests.election.kubernetes.state_store_harness import Ground, Holder
+from tests.election.kubernetes.test_client import SPEC
+from tests.system.kube_namespace import Namespace
+
+NAME = "dnslb"
+
+
+async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> None:
+    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
+    assert await client.read(ObjectKind.LEASE, NAME) is None
+    with trio.fail_after(60):
+        async with client.watch(ObjectKind.LEASE, NAME) as changes:
+            assert await anext(changes) is None
+            made = await client.create(ObjectKind.LEASE, NAME, SPEC)
+            assert made.payload == SPEC
+            assert await anext(changes) == made
+            renewed = await client.replace(made, {**SPEC, "leaseTransitions": 4})
+            assert await anext(changes) == renewed
+            with pytest.raises(KubernetesConflict):
+                await client.replace(made, SPEC)
+            kube.delete("Lease", NAME)
+            assert await anext(changes) is None
+            with pytest.raises(KubernetesConflict):
+                await client.replace(renewed, SPEC)
+            with pytest.raises(KubernetesRefusal, match="must allow get on leases"):
+                await client.read(ObjectKind.LEASE, "another")
+    await client.aclose()
+
+
+async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> None:
+    ground = Ground()
+    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
+
+    def holder(name: str) -> Holder:
+        made = ground.holder(name)
+        made.store = KubernetesStateStore(
+            client,
+            kube.name,
+            NAME,
+            Clock(),
+            made.alerts,
+            lambda: made.lease,
+            made.newest_epoch,
+        )
+        return made
+
+    first, second = holder("a"), holder("b")
+    async with running(first.store), running(second.store) as published:
+        await first.take()
+        state = await first.store.propose(CHANGES)
+        assert state == applied(*CHANGES)
+        await published.wait_state(state)
+        await second.take()
+        assert await second.store.propose(()) == state
+        assert second.epoch == first.epoch
+    await client.aclose()
+
+
+async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Namespace) -> None:
+    """Made for nobody, taken, released, taken at once; as this server writes what it was given."""
+    timing = LeaseTiming(2, 1.5, 0.3)
+    members = [Member(MemoryServer(), name, timing=timing, clock=Clock()) for name in "ab"]
+    clients = [KubernetesClient(kube.name, connector(kube.kubeconfig())) for _ in members]
+    for member, client in zip(members, clients, strict=True):
+        member.use(client)
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            for member in members:
+                nursery.start_soon(member.run)
+            first = await wait_holder(*members, within_s=30)
+            (heir,) = (member for member in members if member is not first)
+            found = await clients[0].read(ObjectKind.LEASE, NAME)
+            assert found is not None
+            record = from_spec(found.payload)
+            assert (record.holder, record.duration_s) == (first.place.identity, 2)
+            assert record.transitions == 1
+            await first.elector.leave()
+            assert await wait_holder(*members, within_s=10) is heir
+            assert heir.lease is not None
+            assert heir.lease.term == 2
+            assert not [member.errors for member in members if member.errors]
+            nursery.cancel_scope.cancel()
+    for client in clients:
+        await client.aclose()

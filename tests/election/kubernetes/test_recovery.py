@@ -1,0 +1,291 @@
+"""The state survives what administrators do to the ConfigMap, on a real API server."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from dnslb.election.kubernetes.api_codec import ObjectKind
+from dnslb.election.kubernetes.client import KubernetesClient
+from dnslb.election.kubernetes.configmap_codec import STATE
+from dnslb.election.kubernetes.error_advice import next_step
+from dnslb.election.kubernetes.state_store import NOTICE, KubernetesStateStore
+from dnslb.errors import KubernetesRefusal, StoreError
+from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.state.stored_state import StoredState
+from dnslb.net.clock import Clock
+from dnslb.net.kubernetes.session import connector
+from tests.conformance.state_store import DRAIN, PAUSE, Published, applied, running
+from tests.election.kubernetes.state_store_harness import Alerts
+from tests.patience import PATIENCE_S, looks
+from tests.system.kube_namespace import Namespace, Object, shipped_rules
+
+NAME = "dnslb"
+
+
+class Replica:
+    """A state store whose Lease the test writes, in place of an elector."""
+
+    def __init__(self, kube: Namespace, client: KubernetesClient, name: str) -> None:
+        self.kube, self.name = kube, name
+        self.alerts, self.published = Alerts(), Published()
+        self.lease: Lease | None = None
+        self.notes: list[str] = []
+        self.marker_epoch = 0
+        self.store = KubernetesStateStore(
+            client,
+            kube.name,
+            NAME,
+            Clock(),
+            self.alerts,
+            lambda: self.lease,
+            self._newest_epoch,
+            note=lambda kind, message, **fields: self.notes.append(message),
+        )
+
+    async def _newest_epoch(self) -> int:
+        return self.marker_epoch
+
+    async def take(self, term: int) -> int:
+        """Take the Lease and claim the state; return the epoch."""
+        epoch = await self.store.begin_term(give_lease(self.kube, self.name, term), term, self.name)
+        self.lease = Lease(self.name, FencingToken("ours", epoch, term, self.name), math.inf)
+        return epoch
+
+
+def give_lease(kube: Namespace, name: str, term: int) -> str:
+    write = kube.create if kube.get("Lease", NAME) is None else kube.patch
+    spec = {"holderIdentity": f"pod_{name}", "leaseTransitions": term}
+    return write("Lease", NAME, spec=spec)["metadata"]["uid"]
+
+
+@asynccontextmanager
+async def replica(
+    kube: Namespace, name: str, rules: list[Object] | None = None
+) -> AsyncIterator[Replica]:
+    client = KubernetesClient(kube.name, connector(kube.kubeconfig(rules)))
+    made = Replica(kube, client, name)
+    async with running(made.store) as made.published:
+        yield made
+    await client.aclose()
+
+
+async def until(condition: Callable[[], object]) -> None:
+    with trio.fail_after(PATIENCE_S):
+        while not condition():  # noqa: ASYNC110 - polls the API server and plain attributes
+            await trio.sleep(0.01)
+
+
+async def state_after_restart(kube: Namespace) -> StoredState:
+    async with replica(kube, "restarted") as restarted:
+        return restarted.published[0][0]
+
+
+def configmap(kube: Namespace) -> Object:
+    found = kube.get("ConfigMap", NAME)
+    assert found is not None
+    return found
+
+
+def restore(kube: Namespace, data: Object) -> None:
+    kube.patch("ConfigMap", NAME, data=dict.fromkeys(configmap(kube)["data"]) | data)
+
+
+def set_quota(kube: Namespace, configmaps: int) -> None:
+    """Allow so many ConfigMaps, with the status that the controller manager would write."""
+    hard = {"count/configmaps": str(configmaps)}
+    quota = kube.get("ResourceQuota", "few") or kube.create(
+        "ResourceQuota", "few", spec={"hard": hard}
+    )
+    quota["status"] = {"hard": hard, "used": {"count/configmaps": "0"}}
+    kube.admin.put(f"{kube.path('ResourceQuota', 'few')}/status", json=quota).raise_for_status()
+    body = {"metadata": {"name": "trial"}}
+    for _ in looks():
+        # Admission reads quotas from a cache.
+        response = kube.admin.post(kube.path("ConfigMap"), params={"dryRun": "All"}, json=body)
+        if response.is_success == (configmaps > 0):
+            return
+    pytest.fail("the quota has no effect")
+
+
+@pytest.mark.parametrize(
+    "loss", ["deleted", "emptied", "damaged", "newer format", "earlier term", "same term"]
+)
+async def test_idle_holder_rewrites_a_lost_configmap(kube: Namespace, loss: str) -> None:
+    async with replica(kube, "a") as holder:
+        await holder.take(1)
+        copies = {"earlier term": configmap(kube)["data"]}
+        await holder.take(2)
+        copies["same term"] = configmap(kube)["data"]
+        await holder.store.propose((DRAIN,))
+        good = configmap(kube)["data"]
+        copies["emptied"] = {}
+        copies["damaged"] = good | {STATE: good[STATE][:-10]}
+        copies["newer format"] = good | {STATE: '{"format": 99}'}
+        if loss == "deleted":
+            kube.delete("ConfigMap", NAME)
+        else:
+            restore(kube, copies[loss])
+        await until(lambda: holder.notes)
+        assert "rewritten from memory" in holder.notes[0]
+        assert await state_after_restart(kube) == applied(DRAIN)
+        assert await holder.store.propose((PAUSE,)) == applied(DRAIN, PAUSE)
+        assert holder.alerts.raised == []
+
+
+async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_lease(
+    kube: Namespace,
+) -> None:
+    async with replica(kube, "a") as former:
+        await former.take(1)
+        give_lease(kube, "b", 2)
+        kube.delete("ConfigMap", NAME)
+        with pytest.raises(StoreError, match="no longer holds the Lease"):
+            await former.store.propose((DRAIN,))
+        assert kube.get("ConfigMap", NAME) is None
+
+
+async def test_successor_writes_back_what_a_restored_backup_lacks(kube: Namespace) -> None:
+    async with replica(kube, "b") as successor:
+        async with replica(kube, "a") as holder:
+            await holder.take(1)
+            backup = configmap(kube)["data"]
+            await successor.published.wait_state(await holder.store.propose((DRAIN,)))
+        restore(kube, backup)
+        await successor.take(2)
+    assert await state_after_restart(kube) == applied(DRAIN)
+
+
+@pytest.mark.parametrize("saw_state", [False, True])
+async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
+    kube: Namespace, saw_state: bool
+) -> None:
+    async with replica(kube, "a") as holder:
+        epoch = await holder.take(1)
+        await holder.store.propose((DRAIN,))
+        assert holder.alerts.raised == []
+    if not saw_state:
+        kube.delete("ConfigMap", NAME)
+    async with replica(kube, "b") as successor:
+        if saw_state:
+            kube.delete("ConfigMap", NAME)
+        successor.marker_epoch = epoch
+        await successor.take(2)
+        await successor.store.propose((PAUSE,))
+        if saw_state:
+            assert successor.alerts.raised == []
+        else:
+            await until(lambda: successor.alerts.raised)
+            assert successor.alerts.raised == [("warning", "kubernetes-state-lost")]
+            assert "dnslbctl overrides" in successor.alerts.steps["kubernetes-state-lost"]
+
+
+async def test_backup_restored_while_no_instance_runs_is_used(kube: Namespace) -> None:
+    async with replica(kube, "a") as holder:
+        await holder.take(1)
+        await holder.store.propose((PAUSE,))
+        backup = configmap(kube)["data"]
+        await holder.store.propose((DRAIN,))
+    restore(kube, backup)
+    assert await state_after_restart(kube) == applied(PAUSE)
+
+
+async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube: Namespace) -> None:
+    async with replica(kube, "a") as first, replica(kube, "b") as second:
+        epoch = await first.take(7)
+        await first.store.propose((DRAIN,))
+        first.store.end_term()
+        assert await second.take(3) > epoch
+        assert await second.store.propose((PAUSE,)) == applied(DRAIN, PAUSE)
+
+
+async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refused(
+    kube: Namespace,
+) -> None:
+    async with replica(kube, "a") as holder:
+        await holder.take(1)
+        await holder.store.propose((DRAIN,))
+        set_quota(kube, 0)
+        kube.delete("ConfigMap", NAME)
+        await until(lambda: holder.alerts.rows)
+        severity, sentence = holder.alerts.rows[NOTICE]
+        assert severity == "critical"
+        assert "was deleted and cannot be rewritten" in sentence
+        assert "kubectl describe resourcequota" in holder.alerts.steps[NOTICE]
+        assert "Role" not in sentence + holder.alerts.steps[NOTICE]
+        with pytest.raises(StoreError, match="exceeded quota"):
+            await holder.store.propose((PAUSE,))
+        set_quota(kube, 5)
+        assert await holder.store.propose(()) == applied(DRAIN)
+        assert holder.alerts.rows == {}
+
+
+@pytest.mark.parametrize("verb", ["create", "update"])
+async def test_write_denied_by_rbac_points_to_the_role(kube: Namespace, verb: str) -> None:
+    rules = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"]}]
+    client = KubernetesClient(kube.name, connector(kube.kubeconfig(rules)))
+    kube.create("ConfigMap", NAME)
+    found = await client.read(ObjectKind.CONFIG_MAP, NAME)
+    assert found is not None
+    write = client.replace(found, {}) if verb == "update" else client.create(found.kind, "x", {})
+    with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on configmaps") as refused:
+        await write
+    assert "dnslb's Role" in next_step(refused.value, kube.name)
+    await client.aclose()
+
+
+async def test_immutable_configmap_is_critical_until_it_is_deleted(kube: Namespace) -> None:
+    async with replica(kube, "a") as holder:
+        await holder.take(1)
+        await holder.store.propose((DRAIN,))
+        kube.patch("ConfigMap", NAME, immutable=True)
+        await until(lambda: holder.alerts.rows)
+        assert holder.alerts.rows[NOTICE][0] == "critical"
+        with pytest.raises(StoreError, match="is immutable"):
+            await holder.store.propose((PAUSE,))
+        assert f"kubectl delete configmap {NAME} -n {kube.name}" in holder.alerts.steps[NOTICE]
+        kube.delete("ConfigMap", NAME)
+        await until(lambda: not holder.alerts.rows)
+    assert await state_after_restart(kube) == applied(DRAIN)
+
+
+async def test_configmap_of_another_application_is_not_overwritten(kube: Namespace) -> None:
+    async with replica(kube, "a") as holder:
+        await holder.take(1)
+        restore(kube, {"dnslb.toml": "debug = true"})
+        await until(lambda: holder.alerts.rows)
+        assert holder.alerts.rows[NOTICE][0] == "critical"
+        assert configmap(kube)["data"] == {"dnslb.toml": "debug = true"}
+
+
+async def test_empty_configmap_made_by_hand_needs_no_create_permission(kube: Namespace) -> None:
+    labels = {"team": "dns", "app.kubernetes.io/managed-by": "Helm"}
+    kube.create("ConfigMap", NAME, metadata={"labels": labels})
+    rules = [rule for rule in shipped_rules() if rule["verbs"] != ["create"]]
+    async with replica(kube, "a", rules) as holder:
+        await holder.take(1)
+        assert await holder.store.propose((DRAIN,)) == applied(DRAIN)
+    ours = {"app.kubernetes.io/name": "dnslb", "app.kubernetes.io/component": "state"}
+    assert configmap(kube)["metadata"]["labels"] == labels | ours
+
+
+@pytest.mark.parametrize(
+    ("kind", "component"), [(ObjectKind.LEASE, "lease"), (ObjectKind.CONFIG_MAP, "state")]
+)
+async def test_new_objects_have_the_recommended_labels_except_instance(
+    kube: Namespace, kind: ObjectKind, component: str
+) -> None:
+    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
+    await client.create(kind, NAME, {})
+    await client.aclose()
+    found = kube.get(kind.value, NAME)
+    assert found is not None
+    assert found["metadata"]["labels"] == {
+        "app.kubernetes.io/name": "dnslb",
+        "app.kubernetes.io/component": component,
+        "app.kubernetes.io/managed-by": "dnslb",
+    }

@@ -1,0 +1,73 @@
+"""Many runs of instances in trouble: never may two write, and they go on after it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+
+from dnslb.election.kubernetes.lease import LeaseElection
+from tests.election.kubernetes import ablations
+from tests.election.kubernetes.simulation import LONG, SHORT, Plan, Town
+
+
+def plan_of(seed: int) -> Plan:
+    """Two or three instances; in every fourth run one of them is as client-go's."""
+    timing = LONG if seed % 8 == 7 else SHORT
+    return Plan(seed, size=2 + seed % 2, go=seed % 4 == 3, timing=timing)
+
+
+def run(plan: Plan, kind: type[Town] = Town) -> Town:
+    town = kind(plan)
+    try:
+        town.run()
+        assert town.holders(), "nobody may write although all has been well for long"
+    except BaseException as e:
+        e.add_note(f"repeat with: run({plan!r})")
+        e.add_note("\n".join(town.trail[-40:]))
+        raise
+    return town
+
+
+# The first run that fails without the rule. They were searched for, and `SEEDS` holds them all: a
+# rule that gets lost is noticed by the runs below, too.
+CAUGHT: dict[type[LeaseElection], int] = {
+    ablations.CountsFromAnswer: 1424,
+    ablations.CountsUnknown: 315,
+    ablations.TrustsRecorded: 25,
+    ablations.EmptyIsReleased: 4,
+    ablations.WaitsOnce: 0,
+    ablations.HoldsWhatItMade: 13,
+    ablations.KnowsItselfByName: 2,
+    ablations.KnowsItselfByIdentity: 2,
+    ablations.RenewsAfterGivingUp: 125,
+    ablations.KeepsRightAfterRelease: 0,
+    ablations.NoRoomForDrift: 1533,
+}
+EDITED_TO_LOOK_RELEASED, RESTORED_AFTER_TAKEOVER = 546, 3809
+SEEDS = sorted({*range(100), *CAUGHT.values(), EDITED_TO_LOOK_RELEASED, RESTORED_AFTER_TAKEOVER})
+
+
+@pytest.mark.parametrize(
+    "seeds", [SEEDS, pytest.param(range(5000), marks=pytest.mark.long)], ids=("some", "many")
+)
+def test_simulated_faults_never_yield_two_writers_and_one_leads_afterwards(
+    seeds: Sequence[int],
+) -> None:
+    holdings = sum(len(run(plan_of(seed)).holdings) for seed in seeds)
+    # The runs are worth something: the Lease changed hands often.
+    assert holdings > 2 * len(seeds)
+
+
+def test_a_run_repeats_exactly() -> None:
+    first, again = (run(Plan(7, size=3)).trail for _ in range(2))
+    assert first == again
+
+
+@pytest.mark.parametrize("left_out", CAUGHT, ids=lambda kind: kind.__name__)
+def test_omitting_any_lease_rule_violates_write_safety(left_out: type[LeaseElection]) -> None:
+    class Ablated(Town):
+        contest = left_out
+
+    with pytest.raises(AssertionError, match=r"may write (at once|again)"):
+        Ablated(plan_of(CAUGHT[left_out])).run()

@@ -1,0 +1,283 @@
+"""Frames and greetings: any bytes in any pieces, limits before memory, and who may speak."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given, strategies as st
+
+from dnslb.election.raft.consensus.lease import LEASE_S_MAX, PROMISE_S_MAX
+from dnslb.election.raft.consensus.log import (
+    COMMAND_BYTES_MAX,
+    STATE_BYTES_MAX,
+    RaftConfiguration,
+    RaftEntry,
+)
+from dnslb.election.raft.consensus.messages import (
+    BATCH_BYTES_MAX,
+    CHUNK_BYTES_MAX,
+    ENTRIES_MAX,
+    MESSAGE_BYTES_MAX,
+    AppendEntries,
+    AppendEntriesReply,
+    InstallSnapshot,
+    Message,
+    PreVote,
+    PreVoteReply,
+    RequestVote,
+    RequestVoteReply,
+    StaleTermMessage,
+    TimeoutNow,
+    from_bytes,
+    to_bytes,
+)
+from dnslb.election.raft.network.handshake import (
+    HELLO_BYTES_MAX,
+    MAGIC,
+    FrameReader,
+    HandshakeRefusal,
+    Hello,
+    LocalIdentity,
+    frame,
+    greeting_frame,
+    greeting_from_bytes,
+    is_removed,
+    why_refused,
+)
+from dnslb.errors import InvalidValue
+from tests.election.raft.member_harness import configuration, entry
+
+# ------------------------------------------------------------------------------------- frames
+
+
+@given(st.lists(st.binary(min_size=1, max_size=60), max_size=8), st.data())
+def test_frames_are_reassembled_from_arbitrary_chunks(
+    frames: list[bytes], data: st.DataObject
+) -> None:
+    stream = b"".join(map(frame, frames))
+    reader = FrameReader(60)
+    found = []
+    while stream:
+        cut = data.draw(st.integers(1, len(stream)))
+        reader.feed(stream[:cut])
+        stream = stream[cut:]
+        found += list(reader.frames())
+    assert found == frames
+
+
+@given(st.binary(max_size=300))
+def test_any_bytes_give_frames_within_the_limit_or_are_refused(data: bytes) -> None:
+    reader = FrameReader(40)
+    reader.feed(data)
+    with contextlib.suppress(InvalidValue):
+        assert all(0 < len(one) <= 40 for one in reader.frames())
+
+
+@pytest.mark.parametrize("length", [0, 41, 2**32 - 1])
+def test_invalid_frame_length_is_rejected_before_the_body_arrives(length: int) -> None:
+    reader = FrameReader(40)
+    reader.feed(length.to_bytes(4, "big"))
+    with pytest.raises(InvalidValue, match=f"invalid frame length {length} "):
+        reader.next_frame()
+
+
+def test_first_magic_byte_differs_from_tls_and_text_protocols() -> None:
+    assert MAGIC[:1] not in {b"\x16", *(bytes((letter,)) for letter in range(0x20, 0x7F))}
+
+
+# ----------------------------------------------------------------------------------- messages
+
+MESSAGES: list[Message] = [
+    AppendEntries(3, 4, 0.4, 5, 6, 7, 2, (entry(8, 3), entry(9, 3))),
+    AppendEntries(3, 4, 0.4, 5, 6, 7, 2),
+    InstallSnapshot(3, 4, 0.4, 5, 6, 2, configuration("abc"), 2, 9, 8, 0, b"state"),
+    AppendEntriesReply(3, 4, 5, 6, matches=True, snapshot=7, offset=8),
+    RequestVote(3, 4, 5),
+    RequestVoteReply(3, 0.25),
+    PreVote(3, 4, 5),
+    PreVoteReply(3, 2, granted=True),
+    StaleTermMessage(3),
+    TimeoutNow(3, 0.0),
+]
+
+
+@pytest.mark.parametrize("message", MESSAGES, ids=str)
+def test_message_encoding_round_trips(message: Message) -> None:
+    assert from_bytes(to_bytes(message)) == message
+
+
+@given(st.binary(max_size=200))
+def test_arbitrary_bytes_decode_to_a_message_or_raise_invalid_value(data: bytes) -> None:
+    with contextlib.suppress(InvalidValue):
+        assert to_bytes(from_bytes(data))
+
+
+@given(st.sampled_from(MESSAGES), st.data())
+def test_corrupted_message_decodes_or_raises_invalid_value(
+    message: Message, data: st.DataObject
+) -> None:
+    mangled = bytearray(to_bytes(message))
+    for _ in range(data.draw(st.integers(1, 3))):
+        mangled[data.draw(st.integers(0, len(mangled) - 1))] = data.draw(st.integers(0, 255))
+    with contextlib.suppress(InvalidValue):
+        assert to_bytes(from_bytes(bytes(mangled)))
+
+
+def nested(depth: int) -> bytes:
+    return b"\x91" * depth + b"\x00"
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        AppendEntries(-1, 1, 0.4, 1, 1, 1, 1),
+        AppendEntries(2**62, 1, 0.4, 1, 1, 1, 1),
+        AppendEntries(1, 1, 0.0, 1, 1, 1, 1),
+        AppendEntries(1, 1, LEASE_S_MAX * 1.01, 1, 1, 1, 1),
+        AppendEntries(1, 1, float("nan"), 1, 1, 1, 1),
+        AppendEntries(1, 1, float("inf"), 1, 1, 1, 1),
+        AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (entry(2, 1),) * (ENTRIES_MAX + 1)),
+        AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(b"", 2, 1),)),
+        AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(bytes(COMMAND_BYTES_MAX + 1), 2, 1),)),
+        InstallSnapshot(1, 1, 0.4, 1, 1, 1, configuration("a"), 1, STATE_BYTES_MAX + 1, 0, 0, b""),
+        InstallSnapshot(
+            1, 1, 0.4, 1, 1, 1, configuration("a"), 1, 9, 0, 0, bytes(CHUNK_BYTES_MAX + 1)
+        ),
+        RequestVoteReply(1, -0.1),
+        RequestVoteReply(1, PROMISE_S_MAX * 1.01),
+        RequestVoteReply(1, float("nan")),
+        TimeoutNow(1, PROMISE_S_MAX * 1.01),
+    ],
+)
+def test_a_message_beyond_a_bound_is_refused(message: Message) -> None:
+    with pytest.raises(InvalidValue):
+        from_bytes(to_bytes(message))
+
+
+@pytest.mark.parametrize(
+    "data", [nested(100_000), msgspec.msgpack.encode(["append", 1]), b"\x80\x04\x95"]
+)
+def test_malformed_message_bytes_are_rejected(data: bytes) -> None:
+    with pytest.raises(InvalidValue):
+        from_bytes(data)
+
+
+def test_the_largest_message_fits_its_frame() -> None:
+    largest = RaftEntry(bytes(COMMAND_BYTES_MAX), 2**61, 2**61)
+    almost = RaftEntry(bytes(BATCH_BYTES_MAX // (ENTRIES_MAX - 1)), 2**61, 2**61)
+    entries = (*([almost] * (ENTRIES_MAX - 1)), largest)
+    assert len(to_bytes(AppendEntries(1, 1, 0.4, 1, 1, 1, 1, entries))) <= MESSAGE_BYTES_MAX
+
+
+# ---------------------------------------------------------------------------------- greetings
+
+US = LocalIdentity("a", "ab", "c1", 1, configuration("abc"))
+WAITING = LocalIdentity("d", "dd", "", 1, RaftConfiguration())
+
+
+def hello(**values: Any) -> Hello:
+    plain = Hello("b", "a", "c1", "ab", 1)
+    return msgspec.structs.replace(plain, **values)
+
+
+def test_greetings_round_trip_within_their_size_limit() -> None:
+    longest = Hello("x" * 128, "y" * 128, "a" * 64, "b" * 64, 255, "probe")
+    for greeting in (hello(), longest, HandshakeRefusal("x" * 500), US.hello("b")):
+        reader = FrameReader(HELLO_BYTES_MAX)
+        reader.feed(greeting_frame(greeting))
+        [data] = reader.frames()
+        assert greeting_from_bytes(data) == greeting
+
+
+@given(st.binary(max_size=100))
+def test_arbitrary_bytes_decode_to_a_greeting_or_raise_invalid_value(data: bytes) -> None:
+    with contextlib.suppress(InvalidValue):
+        assert isinstance(greeting_from_bytes(data), Hello | HandshakeRefusal)
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"id": ""},
+        {"id": "a b"},
+        {"id": "a\n"},
+        {"to": "x" * 129},
+        {"cluster_id": "XY"},
+        {"incarnation": ""},
+        {"command_version": 0},
+        {"purpose": "other"},
+    ],
+)
+def test_greeting_with_an_invalid_field_is_rejected(values: dict[str, Any]) -> None:
+    with pytest.raises(InvalidValue):
+        greeting_from_bytes(greeting_frame(hello(**values))[4:])
+
+
+DEPARTED = replace(US, leads=True, removed_members={"z": "by eve (index 9)"})
+
+
+@pytest.mark.parametrize(
+    ("us", "values", "removed"),
+    [
+        (DEPARTED, {"id": "z"}, True),
+        (DEPARTED, {"id": "z", "cluster_id": ""}, False),
+        (DEPARTED, {"id": "z", "cluster_id": "c2"}, False),
+        (DEPARTED, {"id": "b"}, False),
+        (replace(DEPARTED, leads=False), {"id": "z"}, False),
+        (replace(WAITING, leads=True), {"id": "z", "cluster_id": ""}, False),
+    ],
+)
+def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
+    us: LocalIdentity, values: dict[str, Any], removed: bool
+) -> None:
+    assert is_removed(us, hello(**values)) is removed
+
+
+@pytest.mark.parametrize(
+    ("us", "values", "sentence"),
+    [
+        (US, {"to": "z"}, "expected member z, but reached member a"),
+        (US, {"id": "a"}, "two instances have the id a"),
+        (US, {"cluster_id": "c2"}, "b belongs to cluster c2, but a belongs to cluster c1"),
+        (US, {"incarnation": "ff"}, "raft remove_server b; then dnslbctl raft add_voter b b:1"),
+        (
+            US,
+            {"incarnation": "ff", "cluster_id": ""},
+            "raft remove_server b; then dnslbctl raft add_voter b b:1",
+        ),
+        (US, {"id": "d", "cluster_id": ""}, "d is not a member of this cluster"),
+        (replace(US, leads=True), {"id": "z"}, "z is no longer a member: stop z"),
+        (replace(US, leads=True), {"id": "z", "cluster_id": ""}, "z is not a member of this"),
+        (DEPARTED, {"id": "z"}, "z was removed from this cluster by eve (index 9): stop z"),
+        (
+            DEPARTED,
+            {"id": "z", "cluster_id": ""},
+            "z is not a member of this cluster: stop z, or add it with dnslbctl raft add_voter z",
+        ),
+    ],
+)
+def test_mismatched_peer_is_refused_with_advice(
+    us: LocalIdentity, values: dict[str, Any], sentence: str
+) -> None:
+    refusal = why_refused(us, hello(**values))
+    assert refusal is not None
+    assert sentence in refusal
+
+
+@pytest.mark.parametrize(
+    ("us", "values"),
+    [
+        (US, {}),
+        (US, {"cluster_id": ""}),
+        (US, {"id": "z"}),
+        (US, {"incarnation": "ff", "purpose": "probe"}),
+        (WAITING, {"to": "d"}),
+        (WAITING, {"to": "d", "cluster_id": "c7"}),
+    ],
+)
+def test_member_new_node_and_probe_are_accepted(us: LocalIdentity, values: dict[str, Any]) -> None:
+    assert why_refused(us, hello(**values)) is None

@@ -1,0 +1,170 @@
+"""Who is refused on either end of a stream, in which words; and probes, which leave no stream."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+import trio
+import trio.testing
+
+from dnslb.election.raft.network.handshake import Hello, LocalIdentity, greeting_frame
+from dnslb.election.raft.network.transport import GREETING_S
+from dnslb.errors import CommandRefused
+from tests.election.raft.member_harness import configuration
+from tests.election.raft.memory_network import SETTLED_S, identity, network
+
+# ----------------------------------------------------------------------------------- refusals
+
+
+async def test_refusal_reason_is_reported_on_both_ends(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    async with network() as net:
+        await net.add("a")
+        b = await net.add("b")
+        net.drivers["b"].us = replace(identity("b"), incarnation="ff")
+        b.set_peers({"a": "a"})
+        await trio.sleep(SETTLED_S)
+        [sentence] = net.drivers["a"].sentences()
+        assert "raft remove-server b; then dnslbctl raft add-voter b" in sentence
+        why = sentence.removeprefix("rejected a connection from b ")
+        assert net.drivers["b"].sentences()[0] == f"the connection to a at a failed {why}"
+        assert ("connected", "b") not in net.drivers["a"].told
+
+
+async def test_dialling_side_also_validates_its_peer(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    async with network() as net:
+        await net.add("a")
+        net.drivers["a"].us = replace(identity("a"), configuration=configuration("ab"))
+        b = await net.add("b")
+        other = (
+            configuration("ab")
+            .without("a")
+            .with_member(replace(configuration("a").members[0], incarnation="ee"))
+        )
+        net.drivers["b"].us = replace(identity("b"), configuration=other)
+        b.set_peers({"a": "a"})
+        await trio.sleep(SETTLED_S)
+        assert "remove-server a" in net.drivers["b"].sentences()[0]
+        assert b.peers == frozenset()
+
+
+@pytest.mark.parametrize("proved", [True, False])
+async def test_only_an_authenticated_peer_is_informed_of_its_removal(
+    autojump_clock: trio.testing.MockClock, proved: bool
+) -> None:
+    async with network() as net:
+        await net.add("a", prove=lambda _, __: None if proved else "no certificate")
+        leader = replace(identity("a"), configuration=configuration("ac"), leads=True)
+        net.drivers["a"].us = leader
+        b = await net.add("b")
+        b.set_peers({"a": "a"})
+        await trio.sleep(SETTLED_S)
+        failure = net.drivers["b"].rebuffs[0]
+        assert (failure.spoken, failure.removed) == (True, proved)
+
+
+async def test_wrong_member_id_at_an_address_is_reported(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    async with network() as net:
+        await net.add("a")
+        b = await net.add("b")
+        b.set_peers({"c": "a"})
+        await trio.sleep(1)
+        assert net.drivers["b"].sentences()[0] == (
+            "the connection to c at a failed because b expected member c, but reached member "
+            "a; check the id and address given for c."
+        )
+
+
+async def test_peer_certificate_must_match_the_member_id(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    def of_c_only(_: trio.abc.Stream, one: str) -> str | None:
+        return None if one == "c" else f"the certificate is for 'c', not for {one!r}"
+
+    async with network() as net:
+        await net.add("a", prove=of_c_only)
+        b = await net.add("b")
+        b.set_peers({"a": "a"})
+        await trio.sleep(SETTLED_S)
+        [sentence] = net.drivers["a"].sentences()
+        assert "the certificate is for 'c', not for 'b'; issue a certificate" in sentence
+        assert "dnslb pki issue b " in sentence
+    async with network() as net:
+        await net.add("a")
+        b = await net.add("b", prove=of_c_only)
+        b.set_peers({"a": "a"})
+        await trio.sleep(SETTLED_S)
+        assert "the identity of a at a cannot be verified" in net.drivers["b"].sentences()[0]
+
+
+async def test_peer_that_responds_with_another_id_is_disconnected(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    async with network() as net:
+        b = await net.add("b")
+
+        async def dial(_: str) -> trio.abc.Stream:
+            ours, theirs = trio.testing.memory_stream_pair()
+            await theirs.send_all(greeting_frame(Hello("z", "b", "c1", "ab", 1)))
+            return ours
+
+        b._dial = dial
+        b.set_peers({"a": "somewhere"})
+        await trio.sleep(SETTLED_S)
+        assert net.drivers["b"].sentences() == ["the member at somewhere is z, not a."]
+        assert b.peers == frozenset()
+
+
+async def test_dial_to_an_unresponsive_address_times_out(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    async with network() as net:
+        b = await net.add("b")
+        streams = []
+
+        async def dial(_: str) -> trio.abc.Stream:
+            await trio.lowlevel.checkpoint()
+            ours, theirs = trio.testing.memory_stream_pair()
+            streams.append(theirs)
+            return ours
+
+        b._dial = dial
+        b.set_peers({"a": "a"})
+        await trio.sleep(GREETING_S + 0.01)
+        assert net.drivers["b"].sentences() == ["a at a is not responding."]
+
+
+# -------------------------------------------------------------------------------------- probes
+
+
+async def test_probe_returns_the_peer_identity_and_leaves_no_stream_open(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    async with network() as net:
+        await net.add("a")
+        b = await net.add("b")
+        net.drivers["a"].us = LocalIdentity("a", "77", "", 3, configuration("bc"))
+        hello = await b.probe("a", "a")
+        assert (hello.id, hello.incarnation, hello.cluster_id) == ("a", "77", "")
+        assert hello.command_version == 3
+        assert net.drivers["a"].told == net.drivers["b"].told == []
+
+
+@pytest.mark.parametrize(
+    ("peer", "address", "sentence"),
+    [("c", "a", "expected member c, but reached member a"), ("a", "nowhere", "cannot be reached")],
+)
+async def test_failed_probe_reports_the_reason(
+    peer: str, address: str, sentence: str, autojump_clock: trio.testing.MockClock
+) -> None:
+    async with network() as net:
+        await net.add("a")
+        b = await net.add("b")
+        with pytest.raises(CommandRefused, match=sentence):
+            await b.probe(peer, address)

@@ -1,0 +1,97 @@
+"""What members tell each other about themselves, for people."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from dnslb.config.digests import digest_parts
+from dnslb.election.raft.peers.peer_queries import OwnAlerts, PeerPoller
+from dnslb.errors import CommandRefused
+from tests.config.loading import MINIMAL, Loader
+from tests.election.raft.daemons import raft_cluster
+from tests.providers.alert_recorder import Board
+
+OURS = """
+agents = ["a1", "a2"]
+[lb."www.example.org"]
+endpoints = ["http://192.0.2.1:80", "http://192.0.2.2:80"]
+[lb."api.example.org"]
+endpoints = ["tcp://192.0.2.1:443"]
+"""
+
+
+async def difference(tmp_path: Path, theirs: str) -> str:
+    """What ``a`` finds out of ``b``, which has the configuration ``theirs``."""
+    loader = Loader(tmp_path)
+    there, here = (loader.load(text, MINIMAL) for text in (theirs, OURS))
+    alerts, b = OwnAlerts(Board()), PeerPoller("b", refuse)
+    b.parts = lambda: digest_parts(there)
+    a = PeerPoller("a", lambda peer, path: b.answer(path, alerts))
+    a.parts = lambda: digest_parts(here)
+    await a.poll({"b": there.digest}, here.digest)
+    assert a.difference("b", "another", here.digest) == ""
+    return a.difference("b", there.digest, here.digest)
+
+
+async def refuse(peer: str, path: str) -> bytes:
+    await trio.lowlevel.checkpoint()
+    raise CommandRefused("unknown load balancer of that name")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "told"),
+    [
+        (', "http://192.0.2.2:80"', "", "only a has 192.0.2.2 in www.example.org"),
+        ('"tcp://192.0.2.1:443"', '"tcp://192.0.2.1:444"', "192.0.2.1 in api.example.org differ"),
+        ('[lb."api', 'ttl = 30\n[lb."api', "the settings of www.example.org differ"),
+        ('"a2"]', '"a2", "a3"]', "only b has a3 in agents"),
+        ("agents =", 'anchors = ["tcp://192.0.2.9:53"]\nagents =', "only b has tcp://192.0.2.9:53"),
+        ('[lb."api', '[guard]\nwindow = "9s"\n[lb."api', "the settings of [guard] differ"),
+        ('"a1", "a2"', '"a2", "a1"', "only the order"),
+        ('[lb."api.example.org"]', '[lb."new.example.org"]', "only b has new.example.org"),
+    ],
+)
+async def test_two_members_find_out_in_what_their_configurations_differ(
+    tmp_path: Path, old: str, new: str, told: str
+) -> None:
+    theirs = OURS.replace(old, new)
+    assert theirs != OURS
+    assert told in await difference(tmp_path, theirs)
+
+
+async def test_many_differences_are_counted(tmp_path: Path) -> None:
+    names = "".join(
+        f'[lb."n{i}.example.org"]\nendpoints = ["tcp://192.0.2.1:1"]\n' for i in range(9)
+    )
+    assert (await difference(tmp_path, OURS + names)).endswith("; there are 6 more differences")
+
+
+async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:
+    async def answer(peer: str, path: str) -> bytes:
+        await trio.lowlevel.checkpoint()
+        return b"<html>"
+
+    for ask in (refuse, answer):
+        a = PeerPoller("a", ask)
+        await a.poll({"b": "other"}, "ours")
+        assert (a.alerts, a.difference("b", "other", "ours")) == ({}, "")
+
+
+async def test_certificate_alert_of_one_member_is_shown_by_all_members(
+    autojump_clock: trio.testing.MockClock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        b, c = made.daemons["b"], made.daemons["c"]
+        b.member.own_alerts.put("warning", "certificate-ends", "b", "valid until noon", "renew it")
+        await trio.sleep(8)
+        for daemon in (a, c):
+            assert daemon.rows["certificate-ends", "b"] == "b: valid until noon"
+        assert b.rows["certificate-ends", "b"] == "valid until noon"
+        b.member.own_alerts.clear("certificate-ends", "b")
+        await trio.sleep(8)
+        for daemon in (a, b, c):
+            assert ("certificate-ends", "b") not in daemon.rows

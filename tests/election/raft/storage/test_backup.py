@@ -1,0 +1,51 @@
+"""A snapshot for a backup is never empty, and says if it may be stale."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from trio.testing import MockClock
+
+from dnslb.election.state_codec import from_bytes
+from dnslb.errors import CommandRefused
+from tests.election.raft.daemons import RaftDaemon, raft_cluster
+from tests.election.raft.storage.test_lost_directory import pause
+
+
+async def backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
+    data, stale = await daemon.member.snapshot()
+    return set(from_bytes(data, "backup").state.operator.pauses), stale
+
+
+async def test_backup_on_a_follower_includes_the_latest_acknowledged_command(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        await pause(a, "newest")
+        assert await backup(cluster.daemons["c"]) == ({"newest"}, None)
+        assert await backup(a) == ({"newest"}, None)
+
+
+@pytest.mark.parametrize("name", ["a", "c"], ids=["leader", "follower"])
+async def test_isolated_member_reports_that_it_may_be_stale(
+    autojump_clock: MockClock, tmp_path: Path, name: str
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        await pause(a, "old")
+        await backup(cluster.daemons[name])
+        cluster.isolate(cluster.daemons[name])
+        content, stale = await backup(cluster.daemons[name])
+        assert content == {"old"}
+        assert stale
+
+
+async def test_empty_state_is_refused(autojump_clock: MockClock, tmp_path: Path) -> None:
+    async with raft_cluster(tmp_path) as (cluster, a):
+        with pytest.raises(CommandRefused, match="the cluster has stored nothing yet"):
+            await backup(a)
+        await pause(a, "old")
+        with pytest.raises(
+            CommandRefused, match=r"not part of a cluster yet.*take the snapshot on another member"
+        ):
+            await backup(await cluster.open("b"))

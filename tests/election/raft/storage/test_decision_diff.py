@@ -1,0 +1,209 @@
+"""Decisions recorded by what they changed: the same memory in a few bytes, safe after each step."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dnslb.decide.guard.withdrawal_guard import Withdrawal, WithdrawalGuard
+from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
+from dnslb.election.raft.storage import decision_diff
+from dnslb.election.raft.storage.decision_diff import AGE_S_OFF_MAX, DecisionStep
+from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine, to_bytes
+from dnslb.errors import InvalidValue
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.state.stored_state import (
+    Flaps,
+    GuardMemory,
+    HeldWithdrawals,
+    Member,
+    OwnedRRset,
+    RecordDecisions,
+    WithdrawalWindow,
+)
+from tests.decide.guard.test_withdrawal_guard import judge
+from tests.election.large_decision import all_withdrawn
+
+NAMES = [f"www{n}.example.org" for n in range(200)]
+KEY, OTHER = RRsetKey(NAMES[0], "A"), RRsetKey(NAMES[1], "A")
+A: Member = (NAMES[0], "192.0.2.1")
+B: Member = (NAMES[1], "192.0.2.1")
+
+
+def memory(later_s: float = 0.0) -> GuardMemory:
+    """The same one, so much later."""
+    return GuardMemory(
+        WithdrawalWindow(1.0 + later_s, {NAMES[0]: 3, "": 500}, frozenset({A})),
+        {KEY: HeldWithdrawals(4, 2.0 + later_s, frozenset({"192.0.2.1"}))},
+        {(name, "192.0.2.1"): Flaps(2, 4.0 + later_s, 3.0 + later_s) for name in NAMES},
+        4,
+        {A: 5.0 + later_s},
+    )
+
+
+def now(machine: ReplicatedStateMachine) -> GuardMemory:
+    """What a new leader takes over, with all ages as of the newest record."""
+    guard, past_s = machine.state.checkpoint.guard, machine.anchor_age_s
+    window = guard.window
+    return GuardMemory(
+        window and replace(window, age_s=window.age_s + past_s),
+        {key: replace(one, age_s=one.age_s + past_s) for key, one in guard.held.items()},
+        {
+            member: Flaps(
+                one.count,
+                None if one.returned_age_s is None else one.returned_age_s + past_s,
+                one.changed_age_s + past_s,
+            )
+            for member, one in guard.flaps.items()
+        },
+        guard.episodes,
+        {member: age_s + past_s for member, age_s in guard.lost.items()},
+        guard.kept_out,
+    )
+
+
+def recorded(machine: ReplicatedStateMachine, record: RecordDecisions, wall: float) -> list[int]:
+    """Returns the bytes of each step."""
+    steps = [to_bytes((s,), by="a", wall=wall) for s in machine.as_diff(record).split(wall)]
+    for step in steps:
+        machine.apply(3, step)
+    return [len(step) for step in steps]
+
+
+def started(guard: GuardMemory) -> ReplicatedStateMachine:
+    machine = ReplicatedStateMachine()
+    recorded(machine, RecordDecisions({}, guard), 50.0)
+    assert now(machine) == guard
+    return machine
+
+
+def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
+    machine = started(memory())
+    step = machine.as_diff(RecordDecisions({}, memory(7.0)))
+    assert step == DecisionStep(50.0, 7.0, 4, 8.0, published=503)
+    assert sum(recorded(machine, RecordDecisions({}, memory(7.0)), 57.25)) < 100
+    assert now(machine) == memory(7.0)
+
+
+@pytest.mark.parametrize(
+    "new",
+    [
+        GuardMemory(),
+        replace(memory(7), window=None, episodes=9),
+        replace(memory(7), window=WithdrawalWindow(0.0, {NAMES[1]: 2, "": 9}, frozenset({B}))),
+        replace(memory(7), window=WithdrawalWindow(8.0, {NAMES[0]: 3}, frozenset())),
+        replace(
+            memory(7), window=WithdrawalWindow(8.0, {NAMES[0]: 3, NAMES[1]: 500}, frozenset({A, B}))
+        ),
+        replace(memory(7), held={OTHER: HeldWithdrawals(5, 0.0, frozenset({"192.0.2.9"}))}),
+        replace(
+            memory(7), held={KEY: HeldWithdrawals(4, 9.0, frozenset({"192.0.2.1", "192.0.2.2"}))}
+        ),
+        replace(memory(7), flaps={A: Flaps(3, 1.0, 0.0), B: Flaps(2, None, 10.0)}),
+        replace(memory(7), lost={B: 0.0}),
+        replace(memory(7), lost={A: 12.0 + 2 * AGE_S_OFF_MAX}),
+        replace(memory(7), kept_out=frozenset({A, B})),
+    ],
+)
+@pytest.mark.parametrize("rows", [1, 7, 2000])
+def test_applying_the_delta_yields_the_new_guard_state(
+    monkeypatch: pytest.MonkeyPatch, new: GuardMemory, rows: int
+) -> None:
+    monkeypatch.setattr(decision_diff, "ROWS_MAX", rows)
+    machine = started(memory())
+    recorded(machine, RecordDecisions({}, new), 57.0)
+    assert now(machine) == new
+    recorded(machine, RecordDecisions({}, memory(9.0)), 59.0)
+    assert now(machine) == memory(9.0)
+
+
+def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
+    machine = started(memory())
+    lost = replace(memory(7), lost={A: 12.0, B: 0.0})
+    owned = {KEY: OwnedRRset("example.org", 60, ("192.0.2.1", "192.0.2.2"), ("192.0.2.2",))}
+    assert sum(recorded(machine, RecordDecisions(owned, lost), 57.0)) < 250
+    assert len(to_bytes((RecordDecisions(owned, lost),), by="a", wall=57.0)) > 10_000
+
+
+def test_largest_decision_is_split_into_steps_below_the_command_size_limit() -> None:
+    machine, record = ReplicatedStateMachine(), all_withdrawn(20_000)
+    sizes = recorded(machine, record, 50.0)
+    assert sum(sizes) > 4 * COMMAND_BYTES_MAX
+    assert max(sizes) < COMMAND_BYTES_MAX / 2
+    assert now(machine) == record.guard
+    assert machine.state.checkpoint.owned == record.owned
+
+
+def test_delta_gives_the_same_state_after_a_snapshot_restore() -> None:
+    machine, other = started(memory()), ReplicatedStateMachine()
+    recorded(machine, RecordDecisions({}, memory(7)), 57.0)
+    other.load(machine.save()())
+    assert (other.composed_wall, now(other)) == (57.0, memory(7))
+    for one in (machine, other):
+        recorded(one, RecordDecisions({}, replace(memory(9), lost={B: 1.0})), 59.0)
+    assert other.save()() == machine.save()()
+
+
+def test_delta_based_on_an_outdated_decision_is_refused() -> None:
+    machine = started(memory())
+    late = machine.as_diff(RecordDecisions({}, memory(9)))
+    recorded(machine, RecordDecisions({}, memory(8)), 58.0)
+    with pytest.raises(InvalidValue, match="computed from an outdated version"):
+        machine.apply(5, to_bytes((late,), by="a", wall=59.0))
+    assert now(machine) == memory(8)
+
+
+def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Its foreign records would be taken for ours after a change of leader."""
+    monkeypatch.setattr(decision_diff, "ROWS_MAX", 1)
+    machine = ReplicatedStateMachine()
+    owned = {RRsetKey(f"www.{zone}", "A"): OwnedRRset(zone, 60, ("192.0.2.1",)) for zone in "xyz"}
+    recorded(machine, RecordDecisions(dict(owned), GuardMemory(), {"": "old"}), 50.0)
+
+    def ours(place: str) -> set[str]:
+        checkpoint = machine.state.checkpoint
+        at_all = checkpoint.places.get("")
+        zones = {one.zone for one in checkpoint.owned.values()}
+        return {zone for zone in zones if checkpoint.places.get(zone, at_all) == place}
+
+    for record, wanted in (
+        # Moved: nothing is known to be ours there yet. Then x is, and y is not.
+        (RecordDecisions({}, GuardMemory(), {"": "new", "x": "old", "y": "old", "z": "old"}), ""),
+        (RecordDecisions({}, GuardMemory(), {"x": ""}), "x"),
+        (RecordDecisions({RRsetKey("www.y", "A"): None}, GuardMemory(), {"y": ""}), "x"),
+    ):
+        for step in machine.as_diff(record).split(60.0):
+            machine.apply(3, to_bytes((step,), by="a", wall=60.0))
+            assert ours("new") <= set(wanted)
+    assert ours("new") == {"x"}
+
+
+def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Nothing was written yet, so all of it is asked for again; the budget is spent once."""
+    monkeypatch.setattr(decision_diff, "ROWS_MAX", 7)
+    lbs = [f"www{n}.example.org" for n in range(60)]
+    shared, settings = frozenset({"192.0.2.1"}), GuardSettings(max_withdraw_total=0.5)
+    asked = [
+        Withdrawal(lb, RRsetKey(lb, "A"), shared, frozenset(), True, 0.5, shared) for lb in lbs
+    ]
+    one_more = Withdrawal(lbs[0], RRsetKey(lbs[0], "AAAA"), frozenset("x"), frozenset(), True, 1.0)
+    published, at = dict.fromkeys(lbs, 2), Now(100.0, 100.0, 100.0)
+    leader = WithdrawalGuard()
+    assert not judge(leader, asked, published, settings, at)
+    record = RecordDecisions({}, leader.to_stored({}, at))
+    machine = started(replace(memory(), held={}))
+    steps = list(machine.as_diff(record).split(60.0))
+    assert len(steps) > 20
+    for step in steps:
+        machine.apply(3, to_bytes((step,), by="a", wall=60.0))
+        successor, now_ = WithdrawalGuard(), at.later(3)
+        successor.restore(machine.state.checkpoint.guard, machine.anchor_age_s + 3, now_)
+        assert not judge(successor, asked, published, settings, now_)
+        assert judge(successor, [one_more], published, settings, now_)

@@ -1,0 +1,263 @@
+"""What is left of a cluster becomes a new one, which the old one can never be taken for."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from dnslb.election.raft.consensus.context import RaftSettings
+from dnslb.election.raft.consensus.core import RaftMember
+from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.log import (
+    FIRST_ENTRY,
+    NO_OP,
+    ConfigurationChange,
+    RaftEntry,
+    RaftLog,
+    RaftSnapshot,
+    RaftStorage,
+    bootstrap_entry,
+    configuration_command,
+)
+from dnslb.election.raft.membership.admin import MembershipChanges
+from dnslb.election.raft.network.handshake import why_refused
+from dnslb.election.raft.storage.recovery import inspect_lost_cluster, recover_cluster
+from dnslb.election.raft.storage.sqlite_store import SqliteStore, why_no_store
+from dnslb.errors import CommandRefused
+from dnslb.model.current_time import Now
+from dnslb.model.election.lease import next_epoch
+from tests.election.raft.member_harness import Lines, configuration, entry
+from tests.election.raft.memory_store import MemoryStore
+from tests.election.raft.nodes import RunningNode, node_cluster
+
+Clock = trio.testing.MockClock
+
+
+def recover(store: RaftStorage, us: str, journal: RaftLog | None = None) -> None:
+    journal = journal or RaftLog(store)
+    remains = inspect_lost_cluster(journal, us)
+    epoch = next_epoch(0.0, remains.epoch)
+    member = replace(remains.us, address=f"{us}:1")
+    store.commit(recover_cluster(journal, member, cluster_id="c2", incarnation="ff", epoch=epoch))
+
+
+def survivor(store: RaftStorage, *, compacted: bool = False) -> RaftLog:
+    """``a`` of a, b, c: entries 3 to 6 are known to be committed, 7 and 8 only logged."""
+    journal = RaftLog(store)
+    journal.append(
+        bootstrap_entry(configuration("abc")), *(entry(index, 4) for index in range(3, 9))
+    )
+    journal.set_term(4, "b")
+    journal.set_commit(6)
+    journal.record_lease_duration(0.4)
+    if compacted:
+        state = b"\n".join(b"%d" % index for index in range(3, 6))
+        journal.compact(RaftSnapshot(5, 4, configuration("abc"), 2, state), keep=2)
+    journal.sync()
+    return journal
+
+
+# ----------------------------------------------------------------------- with the others alive
+
+
+async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with node_cluster("b") as (made, leader):
+        made.places["c"] = RunningNode("c", SqliteStore(tmp_path))
+        await made.join(leader, "c")
+        assert leader.node is not None
+        await leader.node.propose(b"both know it")
+        await trio.sleep(1)
+        await made.stop("c")
+        made.places["c"].store.close()
+        await leader.node.propose(b"the old ones alone know it")
+        store = SqliteStore(tmp_path)
+        recover(store, "c")
+        store.close()
+        made.places["c"].store = SqliteStore(tmp_path)
+        leader.refusals.clear()
+        alone = await made.start("c")
+        with trio.fail_after(20):
+            while alone.member.lease() is None:  # noqa: ASYNC110 (mock clock)
+                await trio.sleep(0.01)
+        await trio.sleep(20)
+        assert alone.node is not None
+        assert alone.machine.lines == [b"both know it"]
+        assert (alone.member.role, leader.member.role) == ("leader", "leader")
+        assert alone.member.configuration.voters == {"c"}
+        assert leader.member.configuration.voters == {"a", "b", "c"}
+        assert (alone.member.configuration.cluster_id, alone.member.configuration.epoch) == (
+            "c2",
+            8,
+        )
+        await alone.node.propose(b"the new one alone knows it")
+        await leader.node.propose(b"again the old ones alone")
+        await trio.sleep(5)
+        assert b"the new one alone knows it" not in leader.machine.lines
+        assert b"again the old ones alone" not in alone.machine.lines
+        # The old ones dial the new one; made to dial them, it is refused as well.
+        assert "a belongs to cluster c1, but c belongs to cluster c2; stop" in " ".join(
+            leader.refusals
+        )
+        alone.node.transport.set_peers({"a": "a:1", "b": "b:1"})
+        await trio.sleep(5)
+        told = " ".join((*alone.refusals, *leader.refusals))
+        assert "c belongs to cluster c2, but a belongs to cluster c1; stop" in told
+        assert alone.node.transport.peers == frozenset()
+        old = MembershipChanges(leader.node, leader.clock)
+        await old.remove("c")
+        with pytest.raises(
+            CommandRefused, match=r"c belongs to cluster c2, not to this cluster \(c1"
+        ):
+            await old.add("c", "c:1", "voter")
+        with pytest.raises(
+            CommandRefused, match=r"a belongs to cluster c1, not to this cluster \(c2"
+        ):
+            await MembershipChanges(alone.node, alone.clock).add("a", "a:1", "voter")
+        store = alone.store  # type: ignore[assignment]
+        await made.stop("c")
+        store.close()
+
+
+async def test_recovered_node_is_never_accepted_as_the_old_member() -> None:
+    """Not even by its incarnation, where an old member forgot its cluster."""
+    store = MemoryStore("aa")
+    before = survivor(store).incarnation
+    recover(store, "a")
+    assert (before, RaftLog(store).incarnation) == ("aa", "ff")
+    async with node_cluster("b") as (made, leader):
+        assert leader.node is not None
+        us = leader.node.identity()
+        other = made.places["b"].node
+        assert other is not None
+        hello = replace(other.identity(), incarnation="ff", cluster_id="").hello("a")
+        assert "lost its state directory, or another instance" in (why_refused(us, hello) or "")
+
+
+async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
+    autojump_clock: Clock,
+) -> None:
+    async with node_cluster("b", "c") as (made, leader):
+        assert leader.node is not None
+        await leader.node.propose(b"kept")
+        await trio.sleep(1)
+        for one in "abc":
+            await made.stop(one)
+        recover(made.places["c"].store, "c")
+        alone = await made.start("c")
+        await made.wait_leader()
+        for one in "ab":
+            made.places[one] = RunningNode(one, MemoryStore(f"e{one}"))
+            await made.join(alone, one)
+        assert alone.node is not None
+        await alone.node.propose(b"new")
+        await trio.sleep(1)
+        assert [made.places[one].machine.lines for one in "abc"] == [[b"kept", b"new"]] * 3
+        assert alone.member.configuration.voters == {"a", "b", "c"}
+
+
+# ------------------------------------------------------------------------------ what is written
+
+
+@pytest.mark.parametrize("compacted", [False, True])
+def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compacted: bool) -> None:
+    store = SqliteStore(tmp_path)
+    before = survivor(store, compacted=compacted)
+    recover(store, "a", before)
+    store.close()
+    store = SqliteStore(tmp_path)
+    journal = RaftLog(store)
+    facts = journal.hard_state
+    assert (facts.term, facts.voted, facts.commit, facts.cluster_id) == (5, "a", 9, "c2")
+    assert facts.largest_lease_s == 0.4
+    assert [one.position for one in journal.entries] == [*range(before.first, 10)]
+    kept = [one for one in before.entries if one.position > 2]
+    assert [one for one in journal.entries if 2 < one.position < 9] == kept
+    if not compacted:
+        assert journal.entries[:2] == [FIRST_ENTRY, RaftEntry(NO_OP, 2, 0)]
+    machine = Lines()
+    now = Now(mono=0.0, boot=0.0, wall=0.0)
+    member = RaftMember("a", journal, machine, RaftSettings(LAN), random.Random(1), now)
+    while not member.ready:
+        now = now._replace(mono=now.mono + 1.0, boot=now.boot + 1.0)
+        member.tick(now)
+    assert machine.lines == [b"%d" % index for index in range(3, 9)]
+    assert member.configuration == journal.configuration_at(9)[1]
+    assert [(one.id, one.suffrage) for one in member.configuration.members] == [("a", "voter")]
+    if journal.snapshot is not None:
+        assert journal.snapshot.configuration.cluster_id == "c2"
+    store.close()
+
+
+def test_recovery_lists_members_whose_removal_is_not_committed() -> None:
+    """The last change is not known to be committed: without it c can elect together with b."""
+    store = MemoryStore()
+    journal = survivor(store)
+    fewer = configuration("ab")
+    change = ConfigurationChange(configuration("abc"), fewer)
+    journal.append(RaftEntry(configuration_command(change), 9, 4))
+    assert journal.configuration == fewer
+    remains = inspect_lost_cluster(journal, "a")
+    assert [one.id for one in remains.others] == ["b", "c"]
+    assert (remains.commit, remains.last, remains.term) == (6, 9, 4)
+    journal.set_commit(9)
+    assert [one.id for one in inspect_lost_cluster(journal, "a").others] == ["b"]
+
+
+def test_cluster_can_be_recovered_from_a_nonvoter() -> None:
+    store = MemoryStore()
+    journal = RaftLog(store)
+    journal.append(bootstrap_entry(configuration("b", "a")))
+    journal.set_commit(2)
+    journal.sync()
+    assert inspect_lost_cluster(journal, "a").us.suffrage == "nonvoter"
+    recover(store, "a")
+    assert RaftLog(store).configuration.voters == {"a"}
+
+
+def test_the_epoch_is_above_the_old_one_and_the_wall_clock() -> None:
+    remains = inspect_lost_cluster(survivor(MemoryStore()), "a")
+    assert remains.epoch == 7
+    assert next_epoch(3.0, remains.epoch) == 8
+    assert next_epoch(1_800_000_000.9, remains.epoch) == 1_800_000_000
+
+
+# ---------------------------------------------------------------------------------- what is not
+
+
+def test_recovery_is_refused_for_a_non_member_or_the_only_voter() -> None:
+    waiting = RaftLog(MemoryStore())
+    with pytest.raises(CommandRefused, match="does not belong to a cluster yet"):
+        inspect_lost_cluster(waiting, "a")
+    with pytest.raises(CommandRefused, match=r"d is not a member .* \(members: a, b, c\)"):
+        inspect_lost_cluster(survivor(MemoryStore()), "d")
+    alone = RaftLog(MemoryStore())
+    alone.append(bootstrap_entry(configuration("a", "b")))
+    with pytest.raises(CommandRefused, match="a is the only voter of cluster c1"):
+        inspect_lost_cluster(alone, "a")
+
+
+def test_second_recovery_is_refused_and_changes_nothing() -> None:
+    store = MemoryStore()
+    survivor(store)
+    recover(store, "a")
+    once = store.load()
+    with pytest.raises(CommandRefused, match="the only voter of cluster c2"):
+        recover(store, "a")
+    assert store.load() == once
+
+
+def test_store_check_reports_a_missing_store_and_modifies_nothing(tmp_path: Path) -> None:
+    assert "there is no raft.sqlite" in (why_no_store(tmp_path) or "")
+    assert list(tmp_path.iterdir()) == []
+    store = SqliteStore(tmp_path)
+    store.close()
+    before = (tmp_path / "raft.sqlite").read_bytes()
+    assert why_no_store(tmp_path) is None
+    assert (tmp_path / "raft.sqlite").read_bytes() == before

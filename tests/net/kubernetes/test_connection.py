@@ -1,0 +1,306 @@
+"""How the API server is reached: configurations, credentials that change, and deadlines."""
+
+from __future__ import annotations
+
+import base64
+import json
+import ssl
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from dnslb.election.kubernetes.api_codec import ObjectKind
+from dnslb.election.kubernetes.client import KubernetesClient
+from dnslb.errors import (
+    ConfigError,
+    KubernetesOutcomeUnknown,
+    KubernetesRefusal,
+    KubernetesTemporary,
+)
+from dnslb.net.clock import boot_s
+from dnslb.net.kubernetes.session import CALLS_MAX, connector
+from dnslb.net.kubernetes.threads import CancellableCall
+from tests.doubles.kubernetes_api.calls_and_faults import Fault
+from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE, USER, Place
+from tests.doubles.kubernetes_api.serving import World, idle, serving
+from tests.election.kubernetes.real_client import real_client
+from tests.net.certificates import Authority
+from tests.system.kube_namespace import Namespace, shipped_rules
+
+SECRET = "c2VjcmV0-very-secret"
+
+
+def connect(*where: Path | None) -> object:
+    """To load the package of Kubernetes takes as long as a dozen of these tests: only the process
+    that runs them does it."""
+    from dnslb.net.kubernetes.connection import ApiServerConnection
+
+    return ApiServerConnection(*where)
+
+
+def in_cluster(world: World, monkeypatch: pytest.MonkeyPatch) -> tuple[KubernetesClient, Path]:
+    directory = world.place.service_account()
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(world.place.port))
+    client = KubernetesClient(NAMESPACE, partial(connect, None, directory))
+    world.clients.append(client)
+    return client, directory
+
+
+# ----------------------------------------------------------------------------- configurations
+
+
+async def test_in_a_pod_its_service_account_is_used(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with serving(tmp_path) as world:
+        client, _ = in_cluster(world, monkeypatch)
+        assert await client.load_config() == world.place.url
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+        assert world.api.seen[0].user == USER
+
+
+async def test_a_token_that_was_replaced_is_read_again_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The package alone would go on with the old one for a minute: longer than a lease."""
+    async with serving(tmp_path) as world:
+        client, directory = in_cluster(world, monkeypatch)
+        made = await client.create(ObjectKind.LEASE, NAME, {})
+        world.api.tokens = {"another": USER}
+        (directory / "token").write_text("another")
+        assert await client.replace(made, {"leaseTransitions": 1}) is not None
+        assert [seen.status for seen in world.api.seen] == [201, 401, 200]
+
+
+async def test_a_token_file_that_a_kubeconfig_names_is_read_again(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        client = world.client()
+        await client.read(ObjectKind.LEASE, NAME)
+        world.place.rotate("a", "another")
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+        assert [seen.status for seen in world.api.seen] == [404, 401, 404]
+
+
+async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        client = world.client()
+        await client.load_config()
+        world.api.tokens.clear()
+        for _ in range(2):
+            with pytest.raises(KubernetesRefusal, match="rejected dnslb's token") as caught:
+                await client.read(ObjectKind.LEASE, NAME)
+            assert "token-of" not in str(caught.value)
+        assert [seen.status for seen in world.api.seen] == [401] * 4
+
+
+async def test_client_certificate_authenticates_requests(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        files = world.place.authority.issue("dns", common_name="robot")
+        assert files.cert is not None
+        assert files.key is not None
+        inline = {
+            "client-certificate-data": base64.b64encode(files.cert.read_bytes()).decode(),
+            "client-key-data": base64.b64encode(files.key.read_bytes()).decode(),
+        }
+        by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
+        for name, user in (("inline", inline), ("path", by_path)):
+            client = world.client(world.place.kubeconfig(name, {**user}))
+            assert await client.read(ObjectKind.LEASE, NAME) is None
+        assert [seen.user for seen in world.api.seen] == ["robot", "robot"]
+
+
+async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        world.api.allow("of-the-plug-in", "robot")
+        credential = {
+            "apiVersion": "client.authentication.k8s.io/v1",
+            "kind": "ExecCredential",
+            "status": {"token": "of-the-plug-in"},
+        }
+        (tmp_path / "credential.json").write_text(json.dumps(credential))
+        plug_in = {
+            "apiVersion": "client.authentication.k8s.io/v1",
+            "command": "/bin/cat",
+            "args": [str(tmp_path / "credential.json")],
+            "interactiveMode": "Never",
+        }
+        client = world.client(world.place.kubeconfig("plug-in", {"exec": plug_in}))
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+        assert world.api.seen[0].user == "robot"
+
+
+async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As Amazon EKS makes them. From Python 3.13 on, urllib3 refuses them by itself."""
+    from urllib3.util import ssl_
+
+    monkeypatch.setattr(ssl_, "sys", SimpleNamespace(version_info=(3, 13)))
+    files = Authority.make(tmp_path / "eks").issue_with_uris("api", "localhost")
+    assert files.cert is not None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(files.cert, files.key)
+    monkeypatch.setattr(Place, "tls", lambda place: context)
+    async with serving(tmp_path) as world:
+        world.api.allow("t", USER)
+        server = f"https://localhost:{world.place.port}"
+        client = world.client(
+            world.place.kubeconfig("eks", {"token": "t"}, ca=files.ca, server=server)
+        )
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+
+
+async def test_proxy_environment_variables_are_honored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
+    monkeypatch.setenv("NO_PROXY", "192.0.2.0/24,fd00::/8")
+    async with serving(tmp_path) as world:
+        assert await world.client().read(ObjectKind.LEASE, NAME) is None
+        away = world.place.kubeconfig("a", {"token": "t"}, server="https://k8s.example.org")
+        with pytest.raises(KubernetesTemporary, match=r"connect to the proxy at 127\.0\.0\.1:1 "):
+            await world.client(away).read(ObjectKind.LEASE, NAME)
+        monkeypatch.setenv("HTTPS_PROXY", "http://kim:s3cret@a:b")
+        with pytest.raises(ConfigError, match="HTTPS_PROXY: expected a URL"):
+            await world.client(away).load_config()
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "[]",
+        "\x00",
+        f"{{token: {SECRET}",
+        f"users: [{{name: u, user: {{token: {SECRET}}}}}]",
+        "clusters: 3\ncontexts: 4\ncurrent-context: x",
+        f"""{{current-context: x, contexts: [{{name: x, context: {{cluster: c, user: u}}}}],
+        clusters: [{{name: c, cluster: {{server: 'https://x', certificate-authority-data: '%%'}}}}],
+        users: [{{name: u, user: {{client-key-data: {SECRET}}}}}]}}""",
+    ],
+)
+async def test_invalid_kubeconfig_error_names_the_file_without_its_contents(
+    tmp_path: Path, text: str
+) -> None:
+    path = tmp_path / "broken.kubeconfig"
+    path.write_text(text)
+    client = KubernetesClient(NAMESPACE, connector(path))
+    with pytest.raises(ConfigError, match=f"The kubeconfig {path} cannot be used: ") as caught:
+        await client.load_config()
+    assert SECRET not in str(caught.value)
+    is_no_yaml = text.startswith("{token")
+    assert ("invalid YAML at line 1, column" in str(caught.value)) == is_no_yaml
+    with pytest.raises(KubernetesRefusal, match="cannot be used"):
+        await client.read(ObjectKind.LEASE, NAME)
+
+
+async def test_error_outside_a_pod_asks_for_a_kubeconfig(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    client = KubernetesClient(NAMESPACE, connector(None))
+    with pytest.raises(ConfigError, match="Outside a pod, set --k8s-kubeconfig"):
+        await client.load_config()
+
+
+# --------------------------------------------------------------------------------- deadlines
+
+
+async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        client = world.client()
+        made = await client.create(ObjectKind.LEASE, NAME, {})
+        world.api.faults.append(Fault(verb="update", delay_s=0.5, lands=True))
+        with trio.move_on_after(0.1) as scope:
+            await client.replace(made, {"leaseTransitions": 1})
+        assert scope.cancelled_caught
+        # What it was for is decided by a look, not by the answer that nobody took.
+        found = await client.read(ObjectKind.LEASE, NAME)
+        assert found == made
+        await idle(client)
+
+
+async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -> None:
+    """Many more calls than there is room for: each ends in time, and so do the threads."""
+    async with serving(tmp_path) as world:
+        client = world.client()
+        await client.load_config()
+        world.api.faults.append(Fault(times=1000, delay_s=30))
+
+        async def hasty() -> None:
+            with trio.move_on_after(0.3):
+                await client.read(ObjectKind.LEASE, NAME)
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(CALLS_MAX * 3):
+                nursery.start_soon(hasty)
+        assert client.threads_busy <= CALLS_MAX
+        await idle(client)
+        world.api.faults.clear()
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+
+
+async def test_slowly_trickling_response_is_aborted_at_the_deadline(tmp_path: Path) -> None:
+    """Each byte comes before the socket gives up; the whole has a deadline, too."""
+    async with serving(tmp_path) as world:
+        client = world.client()
+        made = await client.create(ObjectKind.LEASE, NAME, {})
+        world.api.faults.append(Fault(drip_s=0.05))
+        with trio.move_on_after(0.3) as scope:
+            await client.replace(made, {"leaseTransitions": 1})
+        assert scope.cancelled_caught
+        await idle(client)
+
+
+@pytest.mark.parametrize("is_abandoned", [False, True])
+async def test_abandoned_or_expired_request_is_not_sent(tmp_path: Path, is_abandoned: bool) -> None:
+    async with serving(tmp_path) as world:
+        connection = await trio.to_thread.run_sync(connect, world.place.with_token("a"))
+        cancellable = CancellableCall(boot_s() + (60 if is_abandoned else -0.001))
+        if is_abandoned:
+            cancellable.abandon()
+        call = world.client()._describe_request("get", ObjectKind.LEASE, NAME)
+        with pytest.raises(KubernetesTemporary, match="timed out before it was sent") as caught:
+            await trio.to_thread.run_sync(connection.request, call, None, cancellable)
+        assert not isinstance(caught.value, KubernetesOutcomeUnknown)
+        assert world.api.seen == []
+
+
+def test_cleanup_runs_once_whether_registered_before_or_after_abandonment() -> None:
+    told: list[str] = []
+    before, after = CancellableCall(0), CancellableCall(0)
+    before.on_abandon(lambda: told.append("held before"))
+    before.abandon()
+    before.abandon()
+    after.abandon()
+    after.on_abandon(lambda: told.append("held after"))
+    assert told == ["held before", "held after"]
+
+
+# -------------------------------------------------------------------------------- least rights
+
+
+@pytest.mark.parametrize("resource", ["leases", "configmaps"])
+@pytest.mark.parametrize("verb", ["create", "update", "get", "list", "watch"])
+async def test_each_permission_of_the_role_is_needed(
+    kube: Namespace, resource: str, verb: str
+) -> None:
+    kind = ObjectKind.LEASE if resource == "leases" else ObjectKind.CONFIG_MAP
+
+    async def everything(client: KubernetesClient) -> None:
+        await client.replace(await client.create(kind, NAME, {}), {})
+        await client.read(kind, NAME)
+        async with client.watch(kind, NAME) as changes:
+            await anext(changes)
+            await anext(changes)
+
+    reduced = [
+        {**rule, "verbs": [other for other in rule["verbs"] if other != verb]}
+        for rule in shipped_rules()
+        if rule["verbs"] != [verb]
+    ]
+    async with real_client(kube, reduced) as client:
+        with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on {resource}"):
+            await everything(client)

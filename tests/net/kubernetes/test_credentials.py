@@ -1,0 +1,213 @@
+"""A kubeconfig that gives no credentials: said at once, by its plug-in's name, and by no secret."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from dnslb.election.kubernetes.api_codec import ObjectKind
+from dnslb.election.kubernetes.client import KubernetesClient
+from dnslb.errors import ConfigError, KubernetesRefusal
+from dnslb.net.kubernetes import credential_plugin
+from dnslb.net.kubernetes.credentials_advice import captured_root_log
+from dnslb.net.kubernetes.session import connector
+from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
+from tests.doubles.kubernetes_api.serving import World, serving
+from tests.patience import looks
+
+SECRET = "c2VjcmV0-very-secret"
+API = "client.authentication.k8s.io/v1"
+BY_HAND = "Run it manually"
+
+
+def plug_in(command: str, *args: str) -> dict[str, object]:
+    env = [{"name": "KEY", "value": SECRET}]
+    return {"exec": {"apiVersion": API, "command": command, "args": [*args], "env": env}}
+
+
+def gcp(**config: str) -> dict[str, object]:
+    return {"auth-provider": {"name": "gcp", "config": config}}
+
+
+def credential(path: Path, **status: str) -> None:
+    whole = {"apiVersion": API, "kind": "ExecCredential", "status": status}
+    path.write_text(json.dumps(whole))
+
+
+@pytest.mark.parametrize(
+    ("user", "said"),
+    [
+        (
+            plug_in("/nope/aws", SECRET),
+            "Its credential plugin /nope/aws failed: it could not be started",
+        ),
+        (plug_in(f"/nope/aws --key {SECRET}"), "Its credential plugin /nope/aws failed"),
+        (
+            plug_in("/bin/sh", "-c", f"echo {SECRET} >&2; exit 7"),
+            "Its credential plugin /bin/sh failed: it exited with 7.",
+        ),
+        (
+            plug_in("/bin/echo", SECRET),
+            "Its credential plugin /bin/echo failed: its output is invalid",
+        ),
+        (plug_in("/bin/cat", "{empty}"), "Its credential plugin /bin/cat failed. Run"),
+        (
+            plug_in("/bin/cat", "{half}"),
+            "Its credential plugin /bin/cat failed: its output is invalid",
+        ),
+        (
+            gcp(**{"cmd-path": "/bin/sh", "cmd-args": f"/nope/{SECRET}"}),
+            "Its credential plugin /bin/sh failed: it exited with ",
+        ),
+        ({"auth-provider": {"name": "azure", "config": {"x": SECRET}}}, "Its auth-provider azure"),
+        ({}, "context's user one of these: a token"),
+        ({"token": ""}, "context's user one of these: a token"),
+        ({"username": SECRET}, "context's user one of these: a token"),
+    ],
+)
+async def test_missing_credentials_fail_at_startup_without_sending_a_request(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, user: dict[str, object], said: str
+) -> None:
+    credential(tmp_path / "empty.json", token="")
+    credential(tmp_path / "half.json", clientCertificateData=SECRET)
+    for name in ("empty", "half"):
+        user = json.loads(json.dumps(user).replace(f"{{{name}}}", str(tmp_path / f"{name}.json")))
+    async with serving(tmp_path) as world:
+        path = world.place.kubeconfig("bad", user)
+        client = KubernetesClient(NAMESPACE, connector(path))
+        with pytest.raises(ConfigError) as caught:
+            await client.load_config()
+        sentence = str(caught.value)
+        assert sentence.startswith(f"The kubeconfig {path} provided no credentials. ")
+        assert said in sentence
+        assert (BY_HAND in sentence) == ("plugin /" in sentence)
+        with pytest.raises(KubernetesRefusal, match="provided no credentials") as refused:
+            await client.read(ObjectKind.LEASE, NAME)
+        assert refused.value.status is None
+        assert SECRET not in f"{sentence} {refused.value}"
+        assert world.api.seen == []
+        assert caplog.records == []
+
+
+@pytest.mark.parametrize("user", [{"username": "u", "password": "p"}, {"token": "t"}])
+async def test_kubeconfig_with_credentials_loads(tmp_path: Path, user: dict[str, object]) -> None:
+    async with serving(tmp_path) as world:
+        client = world.client(world.place.kubeconfig("good", user))
+        assert await client.load_config() == world.place.url
+
+
+async def test_hung_plugin_is_killed_with_its_children_and_blamed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(credential_plugin, "PLUGIN_S_MAX", 0.5)
+    # The child holds the write end of this pipe, so the pipe reaches its end when the child does.
+    os.mkfifo(pipe := tmp_path / "pipe")
+    with os.fdopen(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as reader:
+        user = plug_in("/bin/sh", "-c", f"sleep 60 >{pipe} & wait", SECRET)
+        async with serving(tmp_path) as world:
+            client = KubernetesClient(NAMESPACE, connector(world.place.kubeconfig("hung", user)))
+            with pytest.raises(ConfigError, match="/bin/sh failed: it did not finish within") as e:
+                await client.load_config()
+        assert SECRET not in str(e.value)
+        assert any(reader.read(1) == b"" for _ in looks())
+
+
+async def test_plain_http_server_needs_no_credentials(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        server = "http://127.0.0.1:8001"
+        client = world.client(world.place.kubeconfig("proxy", {}, server=server))
+        assert await client.load_config() == server
+
+
+async def test_client_certificate_is_used_with_a_warning_if_the_plugin_fails(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with serving(tmp_path) as world:
+        files = world.place.authority.issue("dns", common_name="robot")
+        by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
+        client = world.client(world.place.kubeconfig("both", plug_in("/nope/aws") | by_path))
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+        (record,) = caplog.records
+        assert record.name == "dnslb.election.kubernetes.api_server"
+        assert "Its credential plugin /nope/aws failed" in record.getMessage()
+
+
+async def expiring(world: World, directory: Path) -> tuple[KubernetesClient, Path]:
+    """Its token has expired already, so the plug-in is asked for each request."""
+    world.api.allow("first", "robot")
+    answer = directory / "credential.json"
+    expired = datetime.now(UTC) - timedelta(days=1)
+    credential(answer, token="first", expirationTimestamp=expired.strftime("%Y-%m-%dT%H:%M:%SZ"))
+    script = f"cat {answer} || {{ echo {SECRET} >&2; exit 3; }}"
+    user = plug_in("/bin/sh", "-c", script)
+    client = world.client(world.place.kubeconfig("expiring", user))
+    assert await client.read(ObjectKind.LEASE, NAME) is None
+    return client, answer
+
+
+async def test_plugin_failure_during_refresh_is_reported_without_secrets(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with serving(tmp_path) as world:
+        client, answer = await expiring(world, tmp_path)
+        kept = answer.read_text()
+        answer.unlink()
+        # The server decides whether the old token is still good; one warning is enough.
+        for _ in range(2):
+            assert await client.read(ObjectKind.LEASE, NAME) is None
+        (record,) = caplog.records
+        assert "fresh credentials, so dnslb is trying the existing ones" in record.getMessage()
+        world.api.tokens.clear()
+        for _ in range(2):
+            with pytest.raises(KubernetesRefusal) as caught:
+                await client.read(ObjectKind.LEASE, NAME)
+            assert "Its credential plugin /bin/sh failed: it exited with 3." in str(caught.value)
+            assert caught.value.status is None
+        assert SECRET not in caplog.text + str(caught.value)
+        # Put right, it goes on by itself.
+        world.api.allow("first", "robot")
+        answer.write_text(kept)
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+
+
+async def test_auth_provider_refresh_exception_becomes_a_readable_error(tmp_path: Path) -> None:
+    """The way of `auth-provider`: what goes wrong there is raised, not logged."""
+    async with serving(tmp_path) as world:
+        world.api.allow("first", "robot")
+        answer = tmp_path / "token.json"
+        held = {"access_token": "first", "token_expiry": "2001-01-01T00:00:00Z"}
+        answer.write_text(json.dumps({"credential": held}))
+        user = gcp(**{"cmd-path": "/bin/cat", "cmd-args": str(answer)})
+        client = world.client(world.place.kubeconfig("gcp", user))
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+        answer.unlink()
+        with pytest.raises(KubernetesRefusal, match="provided no credentials") as caught:
+            await client.read(ObjectKind.LEASE, NAME)
+        assert "Its credential plugin /bin/cat failed: it exited with 1." in str(caught.value)
+        assert caught.value.status is None
+
+
+def test_log_capture_takes_only_root_logger_messages_within_its_scope(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    root, other = logging.getLogger(), logging.getLogger("dnslb.other")
+    root.error("before")
+    with captured_root_log() as words:
+        root.error("meanwhile")
+        other.error("another's")
+    root.error("after")
+    assert words == ["meanwhile"]
+    assert caplog.messages == ["before", "another's", "after"]
+
+
+async def test_token_with_a_line_break_is_refused_without_being_quoted(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        client = world.client(world.place.kubeconfig("two-lines", {"token": f"{SECRET}\nmore"}))
+        with pytest.raises(KubernetesRefusal, match="token contains a line break") as refused:
+            await client.read(ObjectKind.LEASE, NAME)
+        assert SECRET not in str(refused.value)

@@ -1,0 +1,92 @@
+"""The daily look at the password."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from dnslb.errors import ProviderError
+from dnslb.providers.autodns.account_alerts import PasswordExpiry
+from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER
+from tests.providers.autodns.harness import WWW, ZONE, Stage
+
+DAY_S = 86_400.0
+
+
+async def test_password_check_logs_in_reads_expiry_and_logs_out(stage: Stage) -> None:
+    stage.api.login_data = {
+        "passwordExpires": "2027-01-31T12:00:00.000+0100",
+        "passwordExpired": False,
+    }
+    expiry = await stage.provider.fetch_password_expiry()
+    assert expiry.expires_wall == datetime(2027, 1, 31, 11, tzinfo=UTC).timestamp()
+    assert not expiry.expired
+    login, logout = stage.api.seen
+    assert (login.method, login.path) == ("POST", "/login")
+    assert login.body == {"user": USER, "password": PASSWORD, "context": CONTEXT}
+    assert (logout.method, logout.path) == ("DELETE", "/logout")
+    assert "authorization" not in login.headers | logout.headers
+    assert stage.api.sessions_open == 0
+
+
+@pytest.mark.parametrize(
+    ("data", "expiry"),
+    [
+        ({}, PasswordExpiry(None)),
+        ({"passwordExpires": None}, PasswordExpiry(None)),
+        ({"passwordExpires": "soon"}, PasswordExpiry(None)),
+        ({"passwordExpires": 7}, PasswordExpiry(None)),
+        ({"passwordExpired": True}, PasswordExpiry(None, expired=True)),
+        ({"passwordExpires": "1970-01-02T00:00:00"}, PasswordExpiry(DAY_S)),
+    ],
+)
+async def test_missing_expiry_fields_are_treated_as_unknown(
+    stage: Stage, data: dict[str, Any], expiry: PasswordExpiry
+) -> None:
+    stage.api.login_data = data
+    assert await stage.provider.fetch_password_expiry() == expiry
+
+
+async def test_no_logout_is_sent_without_a_session(stage: Stage) -> None:
+    stage.api.session_sent = False
+    await stage.provider.fetch_password_expiry()
+    assert [seen.path for seen in stage.api.seen] == ["/login"]
+
+
+async def test_failed_logout_is_only_logged(stage: Stage, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", logger="dnslb")
+    stage.api.fail(status=502, method="DELETE")
+    await stage.provider.fetch_password_expiry()
+    assert "could not log out" in caplog.text
+
+
+@pytest.mark.parametrize("status", [401, 403])
+async def test_a_refused_login_stops_no_other_call(stage: Stage, status: int) -> None:
+    stage.api.login_status = status
+    with pytest.raises(ProviderError, match="DNS updates are not affected"):
+        await stage.provider.fetch_password_expiry()
+    assert stage.provider.credentials_error is None
+    assert (await stage.provider.read(ZONE, frozenset({WWW}))).rrsets
+
+
+@pytest.mark.parametrize(
+    ("expiry", "severity", "sentence"),
+    [
+        (PasswordExpiry(None), None, "is unknown"),
+        (PasswordExpiry(30.1 * DAY_S), None, "expires in 30 days;"),
+        (PasswordExpiry(30 * DAY_S), "warning", "expires in 30 days;"),
+        (PasswordExpiry(7.1 * DAY_S), "warning", "expires in 7 days;"),
+        (PasswordExpiry(7 * DAY_S), "critical", "expires in 7 days;"),
+        (PasswordExpiry(1.5 * DAY_S), "critical", "expires in 1 day;"),
+        (PasswordExpiry(0.5 * DAY_S), "critical", "in less than a day;"),
+        (PasswordExpiry(0.0), "critical", "has expired"),
+        (PasswordExpiry(None, expired=True), "critical", "has expired"),
+    ],
+)
+def test_severity_and_message_depend_on_time_to_expiry(
+    expiry: PasswordExpiry, severity: str | None, sentence: str
+) -> None:
+    assert expiry.severity(0.0) == severity
+    assert sentence in expiry.message(0.0)

@@ -1,0 +1,39 @@
+"""`dnslb check provider` with an update policy that grants only some address families."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.check.provider_readonly import ProviderFinding, ReadOnlyProviderCheck
+from dnslb.config.load import load_config
+from dnslb.daemon.factory import make_provider_bundle
+from dnslb.net.clock import Clock
+from tests.providers.bind.harness import WWW, ZONE
+from tests.system.named import KEY, NamedZone, StartNamed, key_statement
+
+
+@pytest.mark.parametrize("standbys", [(), ("api", "db")])
+async def test_check_provider_requires_only_the_address_families_in_use(
+    named: StartNamed, tmp_path: Path, standbys: tuple[str, ...]
+) -> None:
+    policy = f'grant "dnslb-key." zonesub A TXT; grant "dnslb-key." name v6.{ZONE}. AAAA;'
+    policy = f'update-policy {{ deny "dnslb-key." name v6.{ZONE}. A; {policy} }};'
+    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", policy))
+    key = tmp_path / "key"
+    key.write_text(key_statement(KEY))
+    flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "bind", "-owner-id", "t"]
+    flags += ["-bind-server", f"127.0.0.1:{server.port}", "-bind-key-file", str(key)]
+    flags += ["-lb", f"{WWW}=tcp://127.0.0.1:9", "-lb", f"v6.{ZONE}=tcp://[::1]:9"]
+    for name in standbys:
+        flags += ["-lb", f"{name}.{ZONE}=tcp://127.0.0.1:9,tcp://[::1]:9"]
+    config = load_config(flags, {"HOME": str(tmp_path)})
+    bundle = make_provider_bundle(config, Clock(), beside=True)
+    findings: list[ProviderFinding] = []
+    await ReadOnlyProviderCheck(config, bundle, findings.append).run()
+    await bundle.aclose()
+    findings = [finding for finding in findings if finding.level != "ok"]
+    assert [finding.subject for finding in findings] == [f"{name}.{ZONE}" for name in standbys]
+    for finding in findings:
+        assert f"to update the AAAA records of {finding.subject}" in finding.sentence

@@ -1,0 +1,30 @@
+"""A controller in front of a real BIND whose zone is frozen and then thawed."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.decide.events_and_actions import ZonesPossiblyChanged
+from tests.conformance.convergence import A, Driven
+from tests.decide.world import balancer
+from tests.providers.bind.harness import WWW, ZONE, provider_on
+from tests.system.named import NamedZone, StartNamed
+
+
+@pytest.mark.parametrize("wildcard", [f"* 60 A {A}", "* A 192.0.2.98", "* MX 10 mail.example.net."])
+async def test_freeze_and_thaw_do_not_bypass_the_wildcard_approval(
+    named: StartNamed, wildcard: str
+) -> None:
+    server = named(NamedZone(ZONE, f"{wildcard}\n"))
+    server.rndc("freeze", ZONE)
+    async with provider_on(server, ownership=False) as provider:
+        driven = await Driven(provider, balancer(WWW, A, ttl=60), adopt_existing=False).start()
+        held = driven.world.held()
+        server.rndc("thaw", ZONE)
+        await driven.feed(ZonesPossiblyChanged((ZONE,)))
+        await driven.wait(15)
+    assert not driven.writes
+    assert [
+        row.subject for row in driven.world.status.attention if row.kind == "held-wildcard"
+    ] == held
+    assert len(held) == 1

@@ -1,0 +1,123 @@
+"""Asking whether a server would take our updates, without changing anything."""
+
+from __future__ import annotations
+
+import dns.message
+import dns.opcode
+import dns.rcode
+import dns.update
+import pytest
+import trio
+
+from dnslb.errors import ProviderError, ProviderRefusal
+from dnslb.providers.bind.provider import Rfc2136Provider
+from tests.providers.bind.scripted_server import HOST, PORT, Peer, response
+from tests.system.named import KEY, NamedZone, StartNamed
+
+ZONE = "example.org"
+NAMES = [f"n{number}.{ZONE}" for number in range(450)]
+ALL = 'update-policy { grant "dnslb-key." zonesub A AAAA TXT; };'
+BUT_ONE = (
+    'update-policy { deny "dnslb-key." name n321.%(zone)s.; '
+    'grant "dnslb-key." zonesub A AAAA TXT; };'
+)
+
+
+async def test_permission_check_of_hundreds_of_names_changes_nothing(named: StartNamed) -> None:
+    server = named(NamedZone(ZONE, "n7 A 192.0.2.7\n", ALL))
+    before = server.serial(ZONE), server.records(ZONE)
+    provider = Rfc2136Provider(server.address, KEY, "tests")
+    sentence = await provider.rehearse(ZONE, NAMES)
+    assert sentence == (
+        "the server allows the key 'dnslb-key' to update the records of 450 names and the "
+        "ownership marker"
+    )
+    assert (server.serial(ZONE), server.records(ZONE)) == before
+    await provider.aclose()
+
+
+async def test_the_one_name_that_is_denied_is_found(named: StartNamed) -> None:
+    server = named(NamedZone(ZONE, "", BUT_ONE))
+    before = server.serial(ZONE)
+    provider = Rfc2136Provider(server.address, KEY, "tests")
+    with pytest.raises(
+        ProviderRefusal, match=r"^the server .* does not allow .* to update n321\.example\.org "
+    ):
+        await provider.rehearse(ZONE, NAMES)
+    assert server.serial(ZONE) == before
+    await provider.aclose()
+
+
+async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
+    nursery: trio.Nursery,
+) -> None:
+    """A server that ignores prerequisites changes nothing either, and is found out."""
+
+    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+        await stream.send_all(response(wire))
+
+    peer = Peer(nursery, behave)
+    provider = Rfc2136Provider((HOST, PORT), None, "tests", connect=peer.connect)
+    with pytest.raises(ProviderError, match="not safe to use"):
+        await provider.rehearse(ZONE, NAMES[:3])
+    assert peer.updates
+    for wire in peer.seen:
+        update = dns.message.from_wire(wire)
+        assert isinstance(update, dns.update.UpdateMessage)
+        (claim,) = update.prerequisite
+        assert (claim.name.to_text(), claim.rdtype, claim.deleting) == (f"{ZONE}.", 6, 254)
+        # Each names one record to be removed; nothing is added, no RRset goes as a whole.
+        assert {rrset.deleting for rrset in update.update} == {254}
+    await provider.aclose()
+
+
+async def test_reading_reports_what_the_policy_denies(named: StartNamed) -> None:
+    """The key may write the marker in each zone, so taking it would reveal nothing."""
+    marker_only = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'
+    records = "".join(f"n{number} A 192.0.2.7\n" for number in range(450))
+    server = named(
+        NamedZone(ZONE, records, BUT_ONE), NamedZone("example.net", records, marker_only)
+    )
+    before = server.serial(ZONE), server.records(ZONE)
+    provider = Rfc2136Provider(server.address, KEY, "tests")
+    blockers = (await provider.read(ZONE, frozenset(NAMES))).blockers
+    assert list(blockers) == [(f"n321.{ZONE}", "A")]
+    assert f'grant "dnslb-key." name n321.{ZONE}. A AAAA;' in blockers[f"n321.{ZONE}", "A"].fix
+    assert (server.serial(ZONE), server.records(ZONE)) == before
+
+    names = frozenset(name.replace(ZONE, "example.net") for name in NAMES)
+    # The search is limited, since the server logs each refusal.
+    assert 10 < len((await provider.read("example.net", names)).blockers) < len(names)
+
+    await trio.to_thread.run_sync(server.rndc, "freeze", ZONE)
+    blockers = (await provider.read(ZONE, frozenset(NAMES))).blockers
+    (blocker,) = set(blockers.values())
+    assert (len(blockers), "rndc thaw" in blocker.cause) == (len(NAMES), True)
+    await trio.to_thread.run_sync(server.rndc, "thaw", ZONE)
+    assert (await provider.read(ZONE, frozenset(NAMES[:3]))).blockers == {}
+    await provider.aclose()
+
+
+async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
+    named: StartNamed, nursery: trio.Nursery
+) -> None:
+    """Knot 3.2 responds with BADKEY to an update that its ACL denies for one name."""
+    server = named(NamedZone(ZONE, "n0 A 192.0.2.7\nn1 A 192.0.2.7\n", ALL))
+
+    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+        message = dns.message.from_wire(wire, keyring=False)
+        changed = message.sections[2] if message.opcode() == dns.opcode.UPDATE else []
+        if any(rrset.name.labels[0] == b"n1" for rrset in changed):
+            await stream.send_all(response(wire, KEY, tsig_error=dns.rcode.BADKEY))
+            return
+        async with await trio.open_tcp_stream(*server.address) as upstream:
+            await upstream.send_all(len(wire).to_bytes(2, "big") + wire)
+            data = b""
+            while len(data) < 2 + int.from_bytes(data[:2], "big"):
+                data += await upstream.receive_some()
+        await stream.send_all(data)
+
+    provider = Rfc2136Provider((HOST, PORT), KEY, "tests", connect=Peer(nursery, behave).connect)
+    reading = await provider.read(ZONE, frozenset(NAMES[:2]))
+    assert list(reading.blockers) == [(NAMES[1], "A")]
+    await provider.aclose()

@@ -1,0 +1,278 @@
+"""Reading from a real BIND where an answer is not yet the zone."""
+
+from __future__ import annotations
+
+import dns.update
+import pytest
+import trio
+
+from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.wildcards import Wildcard
+from dnslb.providers.bind.connections import QUERIES_MAX, DnsServerClient
+from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
+from dnslb.providers.bind.provider import TRANSFER_NAMES_MIN, Rfc2136Provider
+from dnslb.providers.bind.reader import PrimaryZoneReader
+from tests.providers.bind.harness import TOKEN, a, change, fence_of, plan, provider_on
+from tests.system.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed
+
+ZONE = "example.org"
+WWW, GHOST, BELOW = f"www.{ZONE}", f"ghost.{ZONE}", f"a.cut.{ZONE}"
+RECORDS = """\
+www A 192.0.2.1
+* A 192.0.2.66
+* AAAA 2001:db8::66
+cut NS ns1.elsewhere.test.
+*.alias CNAME elsewhere.example.net.
+old DNAME new.example.net.
+"""
+
+
+async def test_wildcard_is_not_taken_for_records_of_a_name(named: StartNamed) -> None:
+    provider = provider_of(named(NamedZone(ZONE, RECORDS)))
+    reading = await provider.read(ZONE, frozenset({WWW, GHOST, f"x.alias.{ZONE}"}))
+    await provider.aclose()
+    assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
+    assert dict(reading.cnames) == {}
+
+
+async def test_looping_wildcard_does_not_fail_the_reading(named: StartNamed) -> None:
+    records = "www A 192.0.2.1\n*.sub CNAME gone.sub\nmail.sub MX 10 www\n"
+    provider = provider_of(named(NamedZone(ZONE, records)))
+    reading = await provider.read(ZONE, frozenset({WWW, f"mail.sub.{ZONE}"}))
+    await provider.aclose()
+    assert (set(reading.rrsets), reading.wildcards) == ({RRsetKey(WWW, "A")}, {})
+
+
+async def test_wildcard_itself_can_be_read(named: StartNamed) -> None:
+    provider = provider_of(named(NamedZone(ZONE, RECORDS)))
+    reading = await provider.read(ZONE, frozenset({f"*.{ZONE}"}))
+    await provider.aclose()
+    assert {key.rtype for key in reading.rrsets} == {"A", "AAAA"}
+
+
+async def test_name_below_a_dname_is_shown_as_an_alias(named: StartNamed) -> None:
+    provider = provider_of(named(NamedZone(ZONE, RECORDS)))
+    reading = await provider.read(ZONE, frozenset({f"a.old.{ZONE}"}))
+    await provider.aclose()
+    assert dict(reading.cnames) == {f"a.old.{ZONE}": "a.new.example.net"}
+
+
+async def test_delegated_name_is_no_name_of_the_zone(named: StartNamed) -> None:
+    provider = provider_of(named(NamedZone(ZONE, RECORDS)))
+    with pytest.raises(ProviderRefusal, match=f"cut.{ZONE} is delegated by an NS or DNAME"):
+        await provider.find_zone(BELOW)
+    await provider.aclose()
+
+
+CUT = "cut NS ns1.elsewhere.test.\na.cut A 192.0.2.5\n"
+SUB = "www.sub A 192.0.2.5\n"
+
+
+@pytest.mark.parametrize("scan", [False, True], ids=["asked", "transferred"])
+@pytest.mark.parametrize("records", [CUT, CUT.replace("a.cut", "b.cut"), SUB + "sub NS x.test.\n"])
+async def test_name_moved_to_another_zone_does_not_block_other_names(
+    named: StartNamed, records: str, scan: bool
+) -> None:
+    """BIND would take the address of such a name, and then not answer with it."""
+    more = tuple(f"n{i}.{ZONE}" for i in range(TRANSFER_NAMES_MIN)) if scan else ()
+    zones = [NamedZone(ZONE, "www A 192.0.2.1\n" + records)]
+    gone = BELOW
+    if records.startswith(SUB):
+        gone = f"www.sub.{ZONE}"
+        zones.append(NamedZone(f"sub.{ZONE}", "www A 192.0.2.7\n"))
+    server = named(*zones)
+    provider = provider_of(server)
+    await fence_of(provider).take(ZONE, TOKEN)
+    reading = await provider.read(ZONE, frozenset({WWW, gone, *more}), scan=scan)
+    assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
+    before = server.records(ZONE)
+    with pytest.raises(ProviderRefusal, match=gone.replace(".", r"\.")):
+        await provider.prepare(plan(reading, a(gone, "192.0.2.8")), TOKEN)
+    assert server.records(ZONE) == before
+    prepared = await provider.prepare(plan(reading, a(WWW, "192.0.2.8")), TOKEN)
+    await prepared.send()
+    await prepared.aclose()
+    assert (await provider.read(ZONE, frozenset({WWW}))).rrsets[RRsetKey(WWW, "A")].values
+    await provider.aclose()
+
+
+async def test_name_is_writable_again_after_its_delegation_is_removed(named: StartNamed) -> None:
+    server = named(NamedZone(ZONE, CUT))
+    provider = provider_of(server)
+    await fence_of(provider).take(ZONE, TOKEN)
+    await provider.read(ZONE, frozenset({BELOW}))
+    await change(server, lambda update: update.delete(f"cut.{ZONE}."))
+    reading = await provider.read(ZONE, frozenset({BELOW}))
+    prepared = await provider.prepare(plan(reading, a(BELOW, "192.0.2.8")), TOKEN)
+    await prepared.send()
+    await prepared.aclose()
+    stands = (await provider.read(ZONE, frozenset({BELOW}))).rrsets
+    assert stands[RRsetKey(BELOW, "A")].values == ("192.0.2.8",)
+    await provider.aclose()
+
+
+async def test_zone_that_is_gone_is_an_error_and_not_empty(named: StartNamed) -> None:
+    provider = provider_of(named(NamedZone("org", "")))
+    for names in ({WWW}, {WWW, f"x.{ZONE}"}):
+        with pytest.raises(
+            ProviderRefusal, match=f"no longer in {ZONE} .it is now in the zone org"
+        ):
+            await provider.read(ZONE, frozenset(names))
+    await provider.aclose()
+
+
+async def test_zone_of_an_alias_is_that_of_its_own_name(named: StartNamed) -> None:
+    server = named(
+        NamedZone(ZONE, "alias CNAME www.other.test.\n"),
+        NamedZone("other.test", "www A 192.0.2.1\n"),
+    )
+    provider = provider_of(server)
+    assert await provider.find_zone(f"alias.{ZONE}") == ZONE
+    await provider.aclose()
+
+
+async def test_refused_query_is_an_error_not_a_missing_zone(named: StartNamed) -> None:
+    options = POLICY + ' allow-query { key "admin-key."; };'
+    provider = provider_of(named(NamedZone(ZONE, "", options)))
+    with pytest.raises(ProviderRefusal, match="'allow-query'"):
+        await provider.find_zone(WWW)
+    assert await provider.find_zone("www.example.net") is None
+    await provider.aclose()
+
+
+async def test_zone_that_is_not_loaded_is_an_error(named: StartNamed) -> None:
+    server = named(NamedZone(ZONE, "www A not-an-address\n"))
+    provider = provider_of(server)
+    for work in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
+        with pytest.raises(ProviderTemporary, match="SERVFAIL"):
+            await work
+    await provider.aclose()
+
+
+async def test_frozen_zone_can_still_be_read(named: StartNamed) -> None:
+    server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
+    provider = provider_of(server)
+    server.rndc("freeze", ZONE)
+    reading = await provider.read(ZONE, frozenset({WWW}))
+    await provider.aclose()
+    assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
+
+
+WILD = """\
+@ A 192.0.2.66
+same A 192.0.2.66
+both A 192.0.2.66
+*.both A 192.0.2.66
+host.ent A 192.0.2.2
+old A 192.0.2.66
+mail MX 10 www
+real.alias CNAME elsewhere.example.net.
+*.mx MX 10 www
+*.loop CNAME gone.loop
+* TXT "not a marker"
+"""
+WILD_NAMES = frozenset(
+    f"{label}.{ZONE}"
+    for label in (
+        *("www", "same", "both", "ent", "old", "mail", "real.alias", "*", "*.both", "a.old"),
+        *("ghost", "a.b.ghost", "*.ghost", "x.both", "x.www", "x.alias", "x.mx", "a.cut"),
+    )
+) | {ZONE}
+
+
+@pytest.mark.parametrize("refusal", ["frozen", "static", "other key"])
+@pytest.mark.parametrize("transfer", [False, True])
+async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
+    named: StartNamed, refusal: str, transfer: bool
+) -> None:
+    options = {"frozen": POLICY, "static": "", "other key": "allow-update { 192.0.2.9; };"}
+    servers = [named(NamedZone(ZONE, RECORDS + WILD, one)) for one in (POLICY, options[refusal])]
+    if refusal == "frozen":
+        servers[1].rndc("freeze", ZONE)
+    assert len(WILD_NAMES) >= TRANSFER_NAMES_MIN
+    async with provider_on(servers[0]) as accepting, provider_on(servers[1]) as refusing:
+        for names in [WILD_NAMES] if transfer else [frozenset({one}) for one in WILD_NAMES]:
+            expected, found = await accepting.read(ZONE, names), await refusing.read(ZONE, names)
+            assert (found.rrsets, found.cnames) == (expected.rrsets, expected.cnames)
+            assert (found.wildcards, found.hidden) == (expected.wildcards, expected.hidden)
+        assert await fence_of(refusing).read(ZONE) is None
+
+
+async def test_frozen_zone_tells_a_wildcard_from_an_identical_record(named: StartNamed) -> None:
+    server, same = named(NamedZone(ZONE, RECORDS + WILD)), f"same.{ZONE}"
+    server.rndc("freeze", ZONE)
+    async with provider_on(server) as provider:
+        reading = await provider.read(ZONE, frozenset({same, GHOST}))
+    assert set(reading.rrsets) == {RRsetKey(same, "A")}
+    assert reading.wildcards == {GHOST: Wildcard(f"*.{ZONE}", ("A", "AAAA", "TXT"))}
+
+
+async def test_frozen_zone_still_shows_cname_conflicts(named: StartNamed) -> None:
+    server, mail = named(NamedZone(ZONE, RECORDS + WILD)), f"mail.{ZONE}"
+    server.rndc("freeze", ZONE)
+    names = frozenset({mail, GHOST, f"real.alias.{ZONE}"})
+    keys = frozenset(RRsetKey(name, "CNAME") for name in names)
+    async with provider_on(server) as provider:
+        reading = await provider.read(ZONE, names, configured=keys)
+    assert {key.name for key, one in reading.blockers.items() if one.is_conflict} == {mail}
+
+
+async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(named: StartNamed) -> None:
+    server = named(NamedZone(ZONE, RECORDS))
+    server.rndc("freeze", ZONE)
+    async with provider_on(server) as provider:
+        with pytest.raises(ProviderTemporary, match="cannot tell whether"):
+            await provider.read(ZONE, frozenset({".".join(["a" * 59] * 4 + [ZONE])}))
+
+
+async def test_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None:
+    options = POLICY + " dnssec-policy default; inline-signing yes;"
+    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
+    provider = provider_of(server)
+    for host in range(1, 40):
+        value = f"192.0.2.{host}"
+
+        def edit(update: dns.update.UpdateMessage, value: str = value) -> None:
+            update.replace(f"{WWW}.", 60, "A", value)
+
+        await trio.to_thread.run_sync(server.change, ZONE, edit)
+        reading = await provider.read(ZONE, frozenset({WWW}))
+        assert reading.rrsets[RRsetKey(WWW, "A")].values == (value,)
+    await provider.aclose()
+
+
+@pytest.mark.parametrize(
+    ("key", "error", "sentence"),
+    [
+        (TsigKey("dnslb-key", "hmac-sha256", b"wrong"), ProviderRefusal, "BADSIG"),
+        (
+            TsigKey("nobody", "hmac-sha256", b"wrong"),
+            ProviderRefusal,
+            "'nobody' .BADKEY",
+        ),
+        (TsigKey("dnslb-key", "hmac-sha512", KEY.secret), ProviderRefusal, "BADKEY"),
+    ],
+)
+async def test_error_for_wrong_key_names_the_cause(
+    named: StartNamed, key: TsigKey, error: type[ProviderError], sentence: str
+) -> None:
+    provider = Rfc2136Provider(named(NamedZone(ZONE)).address, key, "tests")
+    for work in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
+        with pytest.raises(error, match=sentence):
+            await work
+    await provider.aclose()
+
+
+async def test_many_names_share_few_connections(named: StartNamed) -> None:
+    names = [f"n{i}.{ZONE}" for i in range(300)]
+    server = named(NamedZone(ZONE, "".join(f"{n}. A 192.0.2.1\n" for n in names)))
+    link = DnsServerClient(PrimaryServer(*server.address, ADMIN))
+    observed = await PrimaryZoneReader(link).read_records(ZONE, dict.fromkeys(names, ("A", "AAAA")))
+    assert all(observed.records(name, "A").rdatas == (bytes([192, 0, 2, 1]),) for name in names)
+    assert 1 <= link.idle_count <= QUERIES_MAX
+    await link.aclose()
+
+
+def provider_of(server: Named) -> Rfc2136Provider:
+    return Rfc2136Provider(server.address, KEY, "tests")

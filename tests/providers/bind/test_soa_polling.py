@@ -1,0 +1,278 @@
+"""What others change at a name server is noticed, on a real BIND; and how its answers are read."""
+
+from __future__ import annotations
+
+import itertools
+import struct
+from collections.abc import Callable, Collection
+
+import dns.message
+import dns.rcode
+import dns.rrset
+import pytest
+import trio
+import trio.testing
+from hypothesis import given, strategies as st
+
+from dnslb.errors import ProviderError
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.lease import Takeover
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
+from dnslb.net.dns.wire import encode_name
+from dnslb.providers.bind import soa_polling as watch_module
+from dnslb.providers.bind.connections import UPDATES_MAX, DnsServerClient
+from dnslb.providers.bind.primary_server import PrimaryServer
+from dnslb.providers.bind.provider import Rfc2136Provider
+from dnslb.providers.bind.soa_polling import (
+    PAUSE_S_MAX,
+    ROUND_S,
+    SoaPoller,
+    SoaPollResult,
+    WatchedZone,
+    parse_soa_response,
+)
+from tests.providers.bind.harness import (
+    API,
+    TOKEN,
+    WWW,
+    ZONE,
+    StillClock,
+    a,
+    change,
+    fence_of,
+    provider_on,
+    write,
+)
+from tests.system.named import NamedZone, StartNamed
+
+APEX = encode_name(ZONE)
+
+
+class News:
+    """`dnslb.ports.ZoneChangeListener`."""
+
+    def __init__(self) -> None:
+        self.told: list[str] = []
+        self.rounds = 0
+        self.silence: ProviderError | None = None
+
+    def zones(self) -> list[str]:
+        self.rounds += 1
+        return [ZONE]
+
+    def report_changed(self, zones: Collection[str]) -> None:
+        self.told += zones
+
+    def report_unresponsive(self, error: ProviderError | None) -> None:
+        self.silence = error
+
+    async def several_rounds(self) -> list[str]:
+        """What was told since the last time, these rounds included."""
+        end = self.rounds + 5
+        while self.rounds < end:  # noqa: ASYNC110  # the provider tells nobody else
+            await trio.sleep(0.01)
+        told, self.told = self.told, []
+        return told
+
+
+@pytest.fixture
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("ROUND_S", "PAUSE_S_MAX", "SILENT_S"):
+        monkeypatch.setattr(watch_module, name, 0.02)
+    again = Backoff(first_s=0.02, max_s=0.02, jitter=0.0)
+    monkeypatch.setattr(watch_module, "_AGAIN", again)
+
+
+@pytest.mark.usefixtures("quick")
+async def test_external_changes_are_reported_and_own_changes_are_not(named: StartNamed) -> None:
+    server, news = named(NamedZone(ZONE, "www A 192.0.2.1\n")), News()
+
+    async def read(provider: Rfc2136Provider) -> None:
+        await provider.read(ZONE, frozenset({WWW, API}))
+
+    async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, news)
+        await news.several_rounds()
+        await read(provider)
+        assert await news.several_rounds() == []
+
+        await write(provider, a(WWW, "192.0.2.2"))
+        assert await news.several_rounds() == []
+
+        await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
+        assert await news.several_rounds() == [ZONE]
+        await read(provider)
+        assert await news.several_rounds() == []
+
+        # A new zone below this one hides a name that stands in it.
+        await change(server, lambda update: update.add("api", 60, "NS", "ns1.example.net."))
+        assert ZONE in await news.several_rounds()
+
+        # An update of ours does not hide that of somebody else beside it.
+        await write(provider, a(WWW, "192.0.2.3"))
+        await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.4"))
+        assert ZONE in await news.several_rounds()
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.usefixtures("quick")
+async def test_zone_removed_from_the_server_is_reported(named: StartNamed) -> None:
+    server, news = named(NamedZone(ZONE)), News()
+    conf = server.directory / "named.conf"
+    text = conf.read_text()
+    async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, news)
+        await news.several_rounds()
+        await provider.read(ZONE, frozenset({WWW}))
+        assert await news.several_rounds() == []
+        for changed in (text[: text.index('zone "')], text):
+            conf.write_text(changed)
+            await trio.to_thread.run_sync(server.rndc, "reconfig")
+            assert ZONE in await news.several_rounds()
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.usefixtures("quick")
+async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
+    named: StartNamed,
+) -> None:
+    """Nothing is known then, and a person is told. What changed meanwhile is told when it is
+    back."""
+    server, news = named(NamedZone(ZONE)), News()
+    async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, news)
+        await news.several_rounds()
+        await provider.read(ZONE, frozenset({WWW}))
+        assert news.silence is None
+        server.stop()
+        assert await news.several_rounds() == []
+        assert news.silence is not None
+        assert news.silence.silent_server == f"127.0.0.1:{server.port}"
+        server.start()
+        await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
+        assert ZONE in await news.several_rounds()
+        assert news.silence is None
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.usefixtures("quick")
+async def test_external_change_is_reported_if_every_name_is_a_cname(named: StartNamed) -> None:
+    server, news = named(NamedZone(ZONE, "www CNAME a.cdn.example.\n")), News()
+    async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, news)
+        await news.several_rounds()
+        await provider.read(ZONE, frozenset({WWW}), configured=frozenset({RRsetKey(WWW, "CNAME")}))
+        assert await news.several_rounds() == []
+        await change(server, lambda update: update.add("www", 60, "CNAME", "theirs.example."))
+        assert await news.several_rounds() == [ZONE]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.usefixtures("quick")
+async def test_what_others_change_after_the_marker_was_taken_is_read(named: StartNamed) -> None:
+    server, news = named(NamedZone(ZONE, "www A 192.0.2.1\n")), News()
+    async with provider_on(server, clock=StillClock()) as provider, trio.open_nursery() as nursery:
+        await fence_of(provider).take(ZONE, TOKEN, Takeover(names=(API, WWW)))
+        nursery.start_soon(provider.watch, news)
+        await news.several_rounds()
+        await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
+        await news.several_rounds()
+        reading = await provider.read(ZONE, frozenset({API, WWW}))
+        assert reading.rrsets == {RRsetKey(WWW, "A"): a(WWW, "192.0.2.9")}
+        nursery.cancel_scope.cancel()
+
+
+async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.Nursery) -> None:
+    asked_at = []
+
+    async def connect(host: str, port: int) -> trio.abc.Stream:
+        asked_at.append(trio.current_time() - began)
+        raise ConnectionRefusedError
+
+    link = DnsServerClient(PrimaryServer("ns.test", 53, None), connect=connect)
+    began = trio.current_time()
+    for update in range(UPDATES_MAX):
+        await link.updates.acquire_on_behalf_of(update)
+    nursery.start_soon(link.updates.acquire_on_behalf_of, "one that waits")
+    await trio.testing.wait_all_tasks_blocked()
+    nursery.start_soon(SoaPoller(link, Clock()).run, News())
+    await trio.sleep(1)
+    assert not asked_at
+    link.updates.release_on_behalf_of(0)
+    await trio.sleep(0.2)
+    assert len(asked_at) == 1
+
+
+# ------------------------------------------------------------------------------ which are ours
+
+
+def noted(*steps: tuple[int, int, int]) -> list[bool]:
+    """For each (serial, our updates before the question, our updates when it was answered):
+    whether somebody else changed the zone."""
+    zone, found = WatchedZone(APEX, (WWW,)), []
+    for serial, before, now in steps:
+        zone.record_poll(WWW, SoaPollResult(APEX, serial), before, now)
+        found.append(zone.records.waits)
+        zone.records.waits = False
+    return found
+
+
+def test_serial_change_not_explained_by_own_updates_is_external() -> None:
+    assert noted((7, 0, 0), (8, 1, 1), (10, 3, 3)) == [False, False, False]
+    assert noted((7, 0, 0), (9, 1, 1)) == [False, True]
+    assert noted((7, 0, 0), (7, 0, 1), (8, 1, 1)) == [False, False, False], "it came meanwhile"
+    assert noted((7, 0, 0), (6, 0, 0)) == [False, True], "an older file was put back"
+    assert noted((2**32 - 1, 0, 0), (0, 1, 1)) == [False, False], "serials wrap around"
+
+
+def test_update_without_serial_increase_does_not_mask_external_change() -> None:
+    """It changed nothing, or the server signs later. By the second look the serial has had time."""
+    assert noted((7, 0, 0), (7, 1, 1), (7, 1, 1), (8, 1, 1))[-1]
+
+
+def test_constantly_changing_zone_is_reread_with_backoff() -> None:
+    zone, told = WatchedZone(APEX, (WWW,)), []
+    for at in range(600):
+        zone.record_poll(WWW, SoaPollResult(APEX, at), 0, 0)
+        if zone.needs_reread(float(at)):
+            told.append(at)
+    gaps = [after - before for before, after in itertools.pairwise(told)]
+    assert gaps[0] <= 2 * ROUND_S
+    assert gaps == sorted(gaps)
+    assert gaps[-1] <= PAUSE_S_MAX
+
+
+# ---------------------------------------------------------------------------- reading of answers
+
+
+def answer(edit: Callable[[dns.message.Message], object], rcode: str = "NOERROR") -> bytes:
+    message = dns.message.make_response(dns.message.make_query(WWW, "SOA"))
+    message.flags |= dns.flags.AA
+    message.set_rcode(dns.rcode.from_text(rcode))
+    edit(message)
+    return message.to_wire()
+
+
+def soa(owner: str) -> dns.rrset.RRset:
+    return dns.rrset.from_text(f"{owner}.", 60, "IN", "SOA", "ns1. host. 42 1 1 1 1")
+
+
+def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
+    inside = answer(lambda m: m.authority.append(soa(ZONE)), "NXDOMAIN")
+    assert parse_soa_response(inside) == SoaPollResult(APEX, 42)
+    assert parse_soa_response(answer(lambda m: m.answer.append(soa(WWW)))) == SoaPollResult(
+        encode_name(WWW), 42
+    )
+    alias = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", "elsewhere.example.net.")
+    assert parse_soa_response(answer(lambda m: m.answer.append(alias))) == SoaPollResult()
+    cut = dns.rrset.from_text(f"{WWW}.", 60, "IN", "NS", "ns1.example.net.")
+    assert parse_soa_response(answer(lambda m: m.authority.append(cut))) == SoaPollResult()
+    assert parse_soa_response(answer(lambda m: None, "REFUSED")) == SoaPollResult(error="REFUSED")
+
+
+@given(st.binary(max_size=80), st.integers(0, 80))
+def test_arbitrary_response_bytes_parse_without_error(noise: bytes, at: int) -> None:
+    wire = answer(lambda m: m.authority.append(soa(ZONE)))
+    for bytes_ in (noise, struct.pack("!6H", 1, 0x8400, 1, 1, 1, 0) + noise, wire[:at] + noise):
+        assert isinstance(parse_soa_response(bytes_), SoaPollResult)

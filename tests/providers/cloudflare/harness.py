@@ -1,0 +1,34 @@
+"""The Cloudflare provider, run against the double of its API. Not a test."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from dnslb.providers.cloudflare.provider import CloudflareProvider, CloudflareService
+from tests.conformance.provider import TOKEN
+from tests.doubles.hosted.api import SECRET
+from tests.doubles.hosted.cloudflare import Cloudflare
+from tests.providers.octodns.hosted_harness import HostedBench
+
+
+class CloudflareBench(HostedBench[Cloudflare]):
+    provider: CloudflareProvider
+
+    def restart(self, **settings: Any) -> None:
+        """Start with a provider that remembers nothing; ``settings`` are for its service."""
+        defaults: dict[str, Any] = {"url": f"{self.api.url}/client/v4", "token": lambda: SECRET}
+        self.provider = CloudflareProvider(CloudflareService(**defaults | settings), TOKEN.owner_id)
+        assert self.provider.fence is not None
+        self.fence = self.provider.fence
+
+
+@pytest.fixture
+async def bench() -> AsyncIterator[CloudflareBench]:
+    api = Cloudflare()
+    with api.serving():
+        bench = CloudflareBench(api, {}, [])
+        yield bench
+        await bench.provider.aclose()

@@ -1,0 +1,145 @@
+"""Which hosted zone Route 53 uses for a name, and that one zone's failure affects no other."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.errors import ProviderRefusal
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.election.lease import Takeover
+from dnslb.providers.common import marker
+from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, rrset, write
+from tests.doubles.hosted.api import Fault
+from tests.doubles.route53_moto import error
+from tests.providers.route53.harness import MARKER, Route53Bench, bench
+
+__all__ = ["bench"]
+EU = f"eu.{ZONE}"
+NAME = f"www.{EU}"
+KEY = RRsetKey(NAME, "A")
+
+
+def add(bench: Route53Bench, zone_id: str, name: str, rtype: str = "A", value: str = "") -> None:
+    fields = {"Name": f"{name}.", "Type": rtype, "TTL": 60}
+    bench.aws.backend.zones[zone_id].add_rrset(fields | {"ResourceRecords": [value or "192.0.2.1"]})
+
+
+def nested(bench: Route53Bench, kind: str, *holders: str) -> dict[str, str]:
+    """Add the subzone `EU`, give the ``holders`` a record at `NAME`, and return the zones' ids."""
+    ids = {ZONE: bench.zone_id, EU: bench.aws.add_zone(EU, private=kind == "private")}
+    if kind == "delegated":
+        add(bench, ids[ZONE], EU, "NS", "ns-2048.awsdns-64.com.")
+    for zone in holders:
+        add(bench, ids[zone], NAME)
+    return ids
+
+
+@pytest.mark.parametrize(
+    ("kind", "holders", "expected", "is_reported"),
+    [
+        ("undelegated", (ZONE,), ZONE, False),
+        ("undelegated", (), ZONE, False),
+        ("undelegated", (ZONE, EU), ZONE, False),
+        ("undelegated", (EU,), EU, True),
+        ("private", (ZONE,), ZONE, False),
+        ("private", (), EU, False),
+        ("private", (ZONE, EU), EU, False),
+        ("delegated", (ZONE,), EU, False),
+    ],
+)
+async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
+    bench: Route53Bench, kind: str, holders: tuple[str, ...], expected: str, is_reported: bool
+) -> None:
+    nested(bench, kind, *holders)
+    assert await bench.provider.find_zone(NAME) == expected
+    assert bool((await bench.provider.read(expected, frozenset({NAME}))).blockers) == is_reported
+
+
+async def test_large_zone_is_searched_by_name(
+    bench: Route53Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dnslb.providers.route53.zones.SMALL_ZONE_MAX", 0)
+    nested(bench, "private", ZONE)
+    assert await bench.provider.find_zone(NAME) == ZONE
+    assert all("name" in call.query for call in bench.aws.calls if call.path.endswith("rrset"))
+
+
+async def test_configured_zone_wins_over_the_zone_with_the_records(bench: Route53Bench) -> None:
+    bench.restart(nested(bench, "private", ZONE))
+    assert await bench.provider.find_zone(NAME) == EU
+
+
+async def test_managed_name_stays_in_an_undelegated_zone_and_is_reported(
+    bench: Route53Bench,
+) -> None:
+    nested(bench, "undelegated", ZONE, EU)
+    reading = await bench.provider.read(EU, frozenset({NAME}))
+    assert f"{EU} is not delegated" in reading.blockers[KEY].cause
+    assert await bench.provider.find_zone(NAME) == EU
+
+
+@pytest.mark.parametrize(("owner_id", "expected"), [(TOKEN.owner_id, EU), ("other", ZONE)])
+async def test_name_stays_in_the_zone_whose_marker_lists_it_as_ours(
+    bench: Route53Bench, owner_id: str, expected: str
+) -> None:
+    ids = nested(bench, "undelegated", ZONE, EU)
+    text = marker.format_marker(TOKEN._replace(owner_id=owner_id), EU, (NAME,))
+    add(bench, ids[EU], f"_dnslb.{EU}", "TXT", f'"{text}"')
+    assert await bench.provider.find_zone(NAME) == expected
+
+
+async def test_name_stays_in_its_zone_if_the_first_claim_after_a_restart_is_denied(
+    bench: Route53Bench,
+) -> None:
+    nested(bench, "private", ZONE)
+    denied = error(403, "AccessDenied", "not authorized")
+    bench.aws.faults.append(Fault("GET", f"{bench.zone_id}/rrset", denied, float("inf")))
+    with pytest.raises(ProviderRefusal):
+        await bench.provider.fence.take(ZONE, TOKEN, Takeover(names=(NAME,)))
+    assert await bench.provider.find_zone(NAME) == ZONE
+
+
+async def test_parent_that_may_not_be_read_is_not_taken_for_a_missing_delegation(
+    bench: Route53Bench,
+) -> None:
+    nested(bench, "delegated")
+    denied = error(403, "AccessDenied", "not authorized")
+    bench.aws.faults.append(Fault("GET", f"{bench.zone_id}/rrset", denied, float("inf")))
+    assert await bench.provider.find_zone(NAME) == EU
+    assert (await bench.provider.read(EU, frozenset({NAME}))).blockers == {}
+
+
+async def test_of_two_zones_of_one_name_only_the_one_with_the_records_is_used(
+    bench: Route53Bench,
+) -> None:
+    private = bench.aws.add_zone(ZONE, private=True)
+    add(bench, private, f"internal.{ZONE}")
+    bench.aws.put(MARKER, "TXT", 0, ())
+    assert await bench.provider.find_zone(WWW) == ZONE
+    assert (await bench.api.hosted_zone(ZONE)).id == bench.zone_id
+    with pytest.raises(ProviderRefusal, match="route53-zones"):
+        await bench.provider.find_zone(f"internal.{ZONE}")
+
+
+async def test_of_two_zones_of_one_name_the_one_with_the_marker_is_used_after_a_restart(
+    bench: Route53Bench,
+) -> None:
+    add(bench, bench.aws.add_zone(ZONE, private=True), WWW)
+    await bench.provider.read(ZONE, NAMES)
+    assert (await bench.api.hosted_zone(ZONE)).id == bench.zone_id
+
+
+async def test_stale_zone_id_affects_only_its_own_zone(bench: Route53Bench) -> None:
+    bench.restart({"example.net": "ZGONE", "org": "ZGONE", ZONE: bench.zone_id})
+    assert await bench.provider.find_zone(WWW) == ZONE
+    left = rrset(WWW, "192.0.2.1")
+    await write(bench.provider, {left.key: left}, NAMES)
+    assert bench.aws.rrsets()[WWW, "A"][1] == ["192.0.2.1"]
+    with pytest.raises(ProviderRefusal, match="route53-zones"):
+        await bench.provider.find_zone("www.example.net")
+
+
+async def test_denied_write_names_the_change_actions(bench: Route53Bench) -> None:
+    bench.aws.is_read_only = True
+    with pytest.raises(ProviderRefusal, match="with the actions CREATE and DELETE"):
+        await bench.provider.rehearse(ZONE, [WWW])

@@ -1,0 +1,145 @@
+"""Real octoDNS classes, run in this process against doubles of their services. Not a test."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import os
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from typing import Any, Generic, TypeVar
+
+import pytest
+
+from dnslb.model.dns.records import Capabilities, RRset, RRsetKey, ZoneReading
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
+from dnslb.providers.common.generic_provider import ServiceProvider
+from dnslb.providers.octodns.worker_protocol import ProviderClass
+from tests.conformance.provider import (
+    ALIAS,
+    ALIAS_TARGET,
+    NAMES,
+    RECORDS,
+    TOKEN,
+    ZONE,
+    rrset,
+    write,
+)
+from tests.doubles.hosted.api import SECRET, Fault, HostedApi, Reply
+from tests.doubles.hosted.cloudflare import Cloudflare
+from tests.doubles.hosted.desec import Desec
+from tests.doubles.hosted.hetzner import Hetzner
+from tests.doubles.hosted.route53 import Route53
+from tests.providers.octodns.harness import LocalService
+
+A = TypeVar("A", bound=HostedApi)
+MARKER = f"_dnslb.{ZONE}"
+CLASSES: dict[type[HostedApi], str] = {
+    Cloudflare: "octodns_cloudflare.CloudflareProvider",
+    Desec: "octodns_desec.DesecProvider",
+    Hetzner: "octodns_hetzner.HetznerProvider",
+    Route53: "octodns_route53.Route53Provider",
+}
+
+
+class HostedBench(Generic[A]):
+    """Implements `ProviderBench` and `FenceBench`. ``waits``: the seconds that the class slept."""
+
+    def __init__(self, api: A, settings: dict[str, Any], waits: list[float]) -> None:
+        self.api = api
+        self.settings = settings
+        self.waits = waits
+        self.restart()
+        for one in RECORDS:
+            api.put(*one.key, one.ttl, one.values)
+        api.put(ALIAS, "CNAME", 300, [f"{ALIAS_TARGET}."])
+        api.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
+        self.mark(TOKEN)
+
+    def restart(self, **settings: object) -> None:
+        """Start with a provider that remembers nothing, and has these settings in addition."""
+        provider = ProviderClass(CLASSES[type(self.api)], self.settings | settings)
+        capabilities = Capabilities(write_s_max=1.0)
+        self.provider = ServiceProvider(LocalService(provider, {}), TOKEN.owner_id, capabilities)
+        assert self.provider.fence is not None
+        self.fence = self.provider.fence
+
+    def mark(self, token: FencingToken) -> None:
+        self.api.put(MARKER, "TXT", 300, [f'"{marker.format_marker(token)}"'])
+
+    async def read(self) -> ZoneReading:
+        return await self.provider.read(ZONE, NAMES)
+
+    async def publish(self, name: str, *addresses: str, ttl: int = 60) -> None:
+        """Make ``addresses`` the only ones at ``name``, in one write."""
+        present = (await self.read()).rrsets
+        wanted: dict[RRsetKey, RRset | None] = {}
+        for rtype in ("A", "AAAA"):
+            values = [one for one in addresses if (":" in one) == (rtype == "AAAA")]
+            key, after = RRsetKey(name, rtype), rrset(name, *values, ttl=ttl) if values else None
+            if after != present.get(key):
+                wanted[key] = after
+        await write(self.provider, wanted, NAMES)
+
+    async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
+        self.api.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
+
+    async def set_cname(self, name: str, target: str) -> None:
+        self.api.put(name, "CNAME", 300, [f"{target}."])
+
+    async def break_zone(self) -> None:
+        self.api.faults.append(Fault("GET", "", Reply(500, "broken"), float("inf")))
+
+    async def foreign(self) -> object:
+        return {key: one for key, one in self.api.rrsets().items() if key[0] not in NAMES}
+
+
+Host = Callable[[A], HostedBench[A]]
+
+
+@pytest.fixture
+def host(monkeypatch: pytest.MonkeyPatch) -> Iterator[Host[Any]]:
+    """Serve a double, and point its class at it."""
+    waits: list[float] = []
+    for name in [name for name in os.environ if "proxy" in name.lower() or "AWS_" in name]:
+        monkeypatch.delenv(name)
+    monkeypatch.setattr("time.sleep", waits.append)
+    with ExitStack() as stack:
+
+        def start(api: A) -> HostedBench[A]:
+            stack.enter_context(api.serving())
+            return HostedBench(api, _point_at(api, monkeypatch, waits), waits)
+
+        yield start
+
+
+def _point_at(api: HostedApi, patch: pytest.MonkeyPatch, waits: list[float]) -> dict[str, Any]:
+    """Return the settings of the class. Only Cloudflare's has one for the URL."""
+    match api:
+        case Cloudflare():
+            patch.setattr("octodns_cloudflare.sleep", waits.append)
+            return {"token": SECRET, "api_url": api.url}
+        case Desec():
+            # The class uses it; pytest restores the filters after each test.
+            warnings.filterwarnings("ignore", "`Record.rrs` is DEPRECATED", DeprecationWarning)
+            patch.setattr("octodns_desec.DesecAPI.API_DOMAINS_URL", api.url)
+            return {"token": SECRET}
+        case Hetzner():
+            client = importlib.import_module("hcloud").Client
+            patch.setattr("hcloud.Client", functools.partial(client, api_endpoint=api.url))
+            return {"token": SECRET, "backend": "hcloud"}
+    patch.setenv("AWS_ENDPOINT_URL", api.url)
+    patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    patch.setenv("AWS_DEFAULT_REGION", "us-east-1")
+    patch.setenv("AWS_CONFIG_FILE", os.devnull)
+    patch.setenv("AWS_SHARED_CREDENTIALS_FILE", os.devnull)
+    # Each client would parse the model of the API again.
+    patch.setattr("botocore.session.create_loader", _shared_loader())
+    return {"access_key_id": "not-a-key", "secret_access_key": SECRET}
+
+
+@functools.cache
+def _shared_loader() -> Callable[..., object]:
+    return functools.cache(importlib.import_module("botocore.loaders").create_loader)

@@ -1,0 +1,348 @@
+"""What the real octoDNS classes do to failover at Cloudflare, Route 53, Hetzner and deSEC."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
+from dnslb.model.dns.records import Change, Plan, RRsetKey
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.octodns.adapters.selection import with_defaults
+from dnslb.providers.octodns.class_loader import load_class
+from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, rrset
+from tests.doubles.hosted import cloudflare, hetzner, route53
+from tests.doubles.hosted.api import Fault, HostedApi, Reply
+from tests.doubles.hosted.cloudflare import Cloudflare
+from tests.doubles.hosted.desec import Desec
+from tests.doubles.hosted.hetzner import Hetzner
+from tests.doubles.hosted.route53 import Route53
+from tests.providers.octodns.hosted_harness import CLASSES, MARKER, Host, HostedBench, host
+
+__all__ = ["host"]
+ONE, TWO, THREE, SIX = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
+NEXT_TERM = TOKEN._replace(term=2)
+each_service = pytest.mark.parametrize("double", CLASSES, ids=lambda double: double.__name__)
+
+
+def empty(api: HostedApi, *names: str) -> None:
+    """Remove the records at ``names``, or all."""
+    for name, rtype in api.rrsets():
+        if name in names or not names:
+            api.put(name, rtype, 0, ())
+
+
+# -------------------------------------------------------------------------------- all services
+
+
+@each_service
+async def test_zone_without_records_works(host: Host[Any], double: type[HostedApi]) -> None:
+    bench = host(double())
+    empty(bench.api)
+    assert (await bench.read()).rrsets == {}
+    await bench.fence.take(ZONE, TOKEN)
+    assert list(bench.api.rrsets()) == [(MARKER, "TXT")]
+    await bench.fence.reset(ZONE)
+    assert await bench.fence.read(ZONE) is None
+
+
+@each_service
+async def test_read_only_credentials_are_refused_at_the_marker(
+    host: Host[Any], double: type[HostedApi]
+) -> None:
+    bench = host(double(is_read_only=True))
+    assert (await bench.read()).blockers == {}
+    assert bench.api.writes == []
+    with pytest.raises(ProviderRefusal, match="returned HTTP 403"):
+        await bench.fence.take(ZONE, NEXT_TERM)
+
+
+@each_service
+async def test_name_is_never_empty_while_it_moves_to_ipv6(
+    host: Host[Any], double: type[HostedApi]
+) -> None:
+    bench = host(double())
+    await bench.publish(API, SIX)
+    assert [key for key in bench.api.rrsets() if key[0] == API] == [(API, "AAAA")]
+    assert all((API, "A") in zone or (API, "AAAA") in zone for zone in bench.api.history)
+
+
+@each_service
+async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
+    host: Host[Any], double: type[HostedApi]
+) -> None:
+    bench = host(double())
+    bench.api.faults.append(Fault("GET", "", Reply(502, "bad gateway")))
+    await bench.publish(WWW, TWO)
+    assert bench.api.rrsets()[WWW, "A"] == (60, [TWO])
+    assert 0 < sum(bench.waits) <= 1
+
+
+@each_service
+async def test_readiness_check_makes_no_api_call(host: Host[Any], double: type[HostedApi]) -> None:
+    bench = host(double())
+    await bench.fence.read(ZONE)
+    one_listing = len(bench.api.calls)
+    await bench.read()
+    assert len(bench.api.calls) == 2 * one_listing
+
+
+@each_service
+async def test_apply_disabled_blocks_all_names(host: Host[Any], double: type[HostedApi]) -> None:
+    bench = host(double())
+    bench.restart(apply_disabled=True)
+    assert "apply_disabled" in (await bench.read()).blockers[RRsetKey(NEW, "A")].cause
+    with pytest.raises(ProviderRefusal, match="apply_disabled"):
+        await bench.publish(WWW, TWO)
+    assert bench.api.writes == []
+
+
+# ------------------------------------------------------------------------------ empty listings
+
+
+@pytest.mark.parametrize("adapted", [True, False], ids=["with adapter", "general rule"])
+@pytest.mark.parametrize("failures", [2, float("inf")])
+async def test_failed_listing_does_not_overwrite_a_foreign_marker(
+    host: Host[Hetzner], monkeypatch: pytest.MonkeyPatch, adapted: bool, failures: float
+) -> None:
+    if not adapted:
+        monkeypatch.setattr("dnslb.providers.octodns.adapters.selection._ADAPTERS", {})
+    bench = host(Hetzner())
+    bench.mark(FencingToken("others", 1, 1, "abc"))
+    bench.api.faults.append(Fault("GET", "/rrsets", hetzner.error(500, "server_error"), failures))
+    with pytest.raises(ProviderTemporary, match="GET /zones/1/rrsets returned HTTP 500"):
+        await bench.fence.take(ZONE, TOKEN)
+    assert bench.api.writes == []
+
+
+async def test_empty_listing_is_confirmed_by_a_second_one(host: Host[Hetzner]) -> None:
+    bench = host(Hetzner())
+    bench.mark(FencingToken("others", 1, 1, "abc"))
+    bench.api.faults.append(Fault("GET", "/rrsets", Reply(200, {"rrsets": []})))
+    with pytest.raises(ProviderRefusal, match="belongs to the owner id 'others'"):
+        await bench.fence.take(ZONE, TOKEN)
+
+
+# ---------------------------------------------------------------------------------- Cloudflare
+
+
+@pytest.fixture
+def cf(host: Host[Cloudflare]) -> HostedBench[Cloudflare]:
+    """Cloudflare without records at WWW."""
+    bench = host(Cloudflare())
+    empty(bench.api, WWW)
+    return bench
+
+
+async def test_cloudflare_records_keep_their_own_attributes(cf: HostedBench[Cloudflare]) -> None:
+    cf.api.add(WWW, ONE, ttl=60, comment="first", settings={"ipv4_only": True})
+    cf.api.add(WWW, TWO, ttl=60, comment="second", tags=["site:b"])
+    fields = ("ttl", "comment", "tags", "settings")
+    before = cf.api.at(WWW, *fields)
+    await cf.publish(WWW, TWO)
+    assert cf.api.at(WWW, *fields) == {TWO: before[TWO]}
+    assert [call.method for call in cf.api.writes] == ["DELETE"]
+    await cf.publish(WWW, ONE)
+    assert cf.api.at(WWW, *fields) == {ONE: before[ONE]}
+    await cf.publish(WWW, ONE, TWO, THREE)
+    assert cf.api.at(WWW, *fields) == {**before, THREE: (60, None, [], {})}
+
+
+async def test_cloudflare_standby_inherits_the_attributes(cf: HostedBench[Cloudflare]) -> None:
+    cf.api.add(WWW, ONE, ttl=60, comment="web")
+    await cf.publish(WWW, TWO)
+    assert cf.api.at(WWW, "comment") == {TWO: ("web",)}
+
+
+@pytest.mark.parametrize("standby", [(TWO,), (SIX,), (TWO, THREE, SIX)])
+async def test_proxied_name_stays_proxied_across_restarts(
+    cf: HostedBench[Cloudflare], standby: tuple[str, ...]
+) -> None:
+    cf.api.add(WWW, ONE, proxied=True)
+    for addresses in (standby, (ONE,)):
+        cf.restart()
+        await cf.publish(WWW, *addresses)
+        assert cf.api.at(WWW, "proxied") == dict.fromkeys(addresses, (True,))
+        assert (await cf.read()).proxied == {WWW}
+
+
+async def test_withdrawing_the_only_proxied_record_keeps_the_proxy(
+    cf: HostedBench[Cloudflare],
+) -> None:
+    cf.api.add(WWW, ONE, proxied=True)
+    cf.api.add(WWW, SIX, ttl=60)
+    await cf.publish(WWW, SIX)
+    assert cf.api.at(WWW, "proxied") == {SIX: (True,)}
+    assert [call.method for call in cf.api.writes] == ["PATCH", "DELETE"]
+
+
+async def test_proxied_name_that_others_deleted_is_restored_proxied(
+    cf: HostedBench[Cloudflare],
+) -> None:
+    cf.api.add(WWW, ONE, proxied=True)
+    await cf.read()
+    empty(cf.api, WWW)
+    await cf.publish(WWW, ONE)
+    assert cf.api.at(WWW, "proxied") == {ONE: (True,)}
+
+
+async def test_new_provider_creates_a_name_proxied_if_the_plan_says_so(
+    cf: HostedBench[Cloudflare],
+) -> None:
+    restore = Change(RRsetKey(WWW, "A"), None, rrset(WWW, ONE, TWO), "test", "drift", proxied=True)
+    await carry_out(cf.provider, Plan(ZONE, (restore,), TOKEN.term))
+    assert cf.api.at(WWW, "proxied") == {ONE: (True,), TWO: (True,)}
+    assert [call.method for call in cf.api.writes] == ["POST", "POST"]
+
+
+async def test_last_proxied_record_is_removed_only_by_a_release(
+    cf: HostedBench[Cloudflare],
+) -> None:
+    cf.api.add(WWW, ONE, proxied=True)
+    with pytest.raises(ProviderRefusal, match="and expose the origin server"):
+        await cf.publish(WWW)
+    key = RRsetKey(WWW, "A")
+    release = Change(key, (await cf.read()).rrsets[key], None, "a test", "release", "released")
+    await carry_out(cf.provider, Plan(ZONE, (release,), TOKEN.term))
+    assert cf.api.at(WWW) == {}
+
+
+@pytest.mark.parametrize(("ttl", "stored"), [(300, 1), (60, 60), (30, 60)])
+async def test_auto_ttl_stays_unless_another_is_wanted(
+    cf: HostedBench[Cloudflare], ttl: int, stored: int
+) -> None:
+    cf.api.add(WWW, ONE)
+    cf.api.add(WWW, TWO)
+    await cf.publish(WWW, TWO, THREE, ttl=ttl)
+    assert cf.api.at(WWW, "ttl") == {TWO: (stored,), THREE: (stored,)}
+
+
+async def test_page_rule_does_not_block_a_name(cf: HostedBench[Cloudflare]) -> None:
+    cf.api.add(WWW, ONE, proxied=True)
+    cf.restart(pagerules=True)
+    with pytest.raises(ProviderRefusal, match="/pagerules returned HTTP 403"):
+        await cf.read()
+    target = {"target": "url", "constraint": {"operator": "matches", "value": f"{WWW}/old*"}}
+    action = {"id": "forwarding_url", "value": {"url": f"https://{WWW}/", "status_code": 301}}
+    cf.api.page_rules = [{"id": "p", "targets": [target], "actions": [action]}]
+    assert (await cf.read()).blockers == {}
+    await cf.publish(WWW, TWO)
+    assert cf.api.at(WWW, "proxied") == {TWO: (True,)}
+
+
+async def test_foreign_record_that_the_class_cannot_write_blocks_nothing(
+    cf: HostedBench[Cloudflare],
+) -> None:
+    cf.api.add(f"child.{ZONE}", f"1 13 2 {'ab' * 32}", type="DS")
+    await cf.publish(API, ONE)
+    assert list(cf.api.at(API)) == [ONE]
+
+
+async def test_rate_limit_is_temporary_and_names_the_wait(cf: HostedBench[Cloudflare]) -> None:
+    limited = cloudflare.error(429, 971, "Please wait")._replace(headers={"Retry-After": "120"})
+    cf.api.faults.append(Fault("POST", "", limited, float("inf")))
+    with pytest.raises(ProviderTemporary) as raised:
+        await cf.publish(WWW, ONE)
+    assert raised.value.retry_after_s == 120
+
+
+async def test_rejection_is_a_refusal_only_if_nothing_was_written(
+    cf: HostedBench[Cloudflare],
+) -> None:
+    cf.api.add(WWW, ONE, proxied=True)
+    with pytest.raises(ProviderRefusal, match="not allowed for a proxied record"):
+        await cf.publish(WWW, "10.0.0.1")
+    with pytest.raises(OutcomeUnknown, match="not allowed for a proxied record"):
+        await cf.publish(WWW, ONE, TWO, "192.168.0.1")
+
+
+def test_defaults_apply_unless_the_user_or_a_subclass_sets_them() -> None:
+    kind = load_class(CLASSES[Cloudflare])
+    settings = with_defaults(kind, {"min_ttl": 30})
+    expected = {"min_ttl": 30, "pagerules": False, "retry_period": 1, "records_per_page": 5000}
+    assert {key: settings[key] for key in expected} == expected
+    assert with_defaults(type("Plain", (kind,), {}), {})["min_ttl"] == 60
+    assert with_defaults(type("Own", (kind,), {"__init__": lambda self, name: None}), {}) == {}
+    internal = load_class("octodns_cloudflare.CloudflareInternalProvider")
+    assert internal("test", **with_defaults(internal, {"account_id": "a"})).retry_period == 1
+
+
+async def test_class_without_an_adapted_method_is_refused(
+    cf: HostedBench[Cloudflare], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr("octodns_cloudflare.CloudflareProvider._change_keyer")
+    with pytest.raises(ProviderRefusal, match="version of CloudflareProvider is not supported"):
+        await cf.read()
+
+
+# ------------------------------------------------------------------------------------ Route 53
+
+
+@pytest.mark.parametrize(
+    ("name", "fields", "cause"),
+    [
+        (WWW, {"SetIdentifier": "a", "MultiValueAnswer": "true"}, "multivalue answer routing"),
+        (f"*.{ZONE}", {"SetIdentifier": "a", "Weight": "0"}, "weighted routing"),
+        (WWW, {"SetIdentifier": "a", "Failover": "PRIMARY"}, "failover routing"),
+        (WWW, {"TrafficPolicyInstanceId": "t"}, "a traffic policy"),
+    ],
+)
+async def test_routing_policy_blocks_only_its_name(
+    host: Host[Route53], name: str, fields: dict[str, str], cause: str
+) -> None:
+    bench = host(Route53())
+    empty(bench.api, name)
+    bench.api.add(name, "A", 60, [ONE], **fields)
+    bench.api.add(name, "A", 60, [THREE], **fields | {"SetIdentifier": "b"})
+    reading = await bench.provider.read(ZONE, frozenset({name, API}))
+    assert reading.rrsets[RRsetKey(name, "A")].values == (ONE, THREE)
+    blockers = reading.blockers
+    assert {key.name for key in blockers} == {name}
+    assert f"uses {cause}" in blockers[RRsetKey(name, "A")].cause
+    await bench.publish(API, TWO)
+    assert bench.api.rrsets()[API, "A"] == (60, [TWO])
+
+
+@pytest.mark.parametrize(
+    ("code", "error"), [("Throttling", ProviderTemporary), ("InvalidChangeBatch", ProviderRefusal)]
+)
+async def test_route53_throttling_is_no_refusal(
+    host: Host[Route53], code: str, error: type[Exception]
+) -> None:
+    bench = host(Route53())
+    bench.api.faults.append(Fault("POST", "", route53.error(400, code, "no"), float("inf")))
+    with pytest.raises(error, match=code):
+        await bench.publish(WWW, TWO)
+
+
+# --------------------------------------------------------------------------- Hetzner and deSEC
+
+
+async def test_hetzner_records_keep_their_comments(host: Host[Hetzner]) -> None:
+    bench = host(Hetzner())
+    records = [{"value": ONE, "comment": "first"}, {"value": TWO, "comment": "second"}]
+    bench.api.sets["www", "A"]["records"] = records
+    await bench.publish(WWW, TWO, ttl=30)
+    assert bench.api.sets["www", "A"]["records"] == records[1:]
+    await bench.publish(WWW, ONE, TWO)
+    assert bench.api.sets["www", "A"]["records"] == records
+
+
+async def test_hetzner_protection_and_secondary_zone_show_on_reading(host: Host[Hetzner]) -> None:
+    bench = host(Hetzner())
+    bench.api.sets["www", "A"]["protection"] = {"change": True}
+    blockers = (await bench.read()).blockers
+    assert {key.name for key in blockers} == {WWW}
+    assert "is protected" in blockers[RRsetKey(WWW, "A")].cause
+    bench.api.mode = "secondary"
+    with pytest.raises(ProviderRefusal, match="is a secondary zone"):
+        await bench.read()
+
+
+async def test_desec_minimum_ttl_applies_to_marker_and_addresses(host: Host[Desec]) -> None:
+    bench = host(Desec(minimum_ttl=3600))
+    await bench.publish(WWW, TWO)
+    await bench.fence.take(ZONE, NEXT_TERM)
+    assert bench.api.rrsets()[WWW, "A"] == (3600, [TWO])
+    assert bench.api.rrsets()[MARKER, "TXT"][0] == 3600

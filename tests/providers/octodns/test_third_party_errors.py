@@ -1,0 +1,122 @@
+"""Foreign classes and what they raise: what is said of them, and whether to try again."""
+
+from __future__ import annotations
+
+import importlib.util
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from dnslb.errors import ProviderRefusal, ProviderTemporary
+from dnslb.providers.octodns import class_loader
+from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR, ProviderClassError
+from dnslb.providers.octodns.worker import TaskExecutor
+from dnslb.providers.octodns.worker_protocol import ListZonesTask, ProviderClass
+from tests.doubles.octodns_shelf import NAME
+from tests.providers.octodns.harness import WWW, Stage
+
+PIP = f"{sys.executable} -m pip install"
+
+
+def refusal(name: str, **settings: Any) -> str:
+    with pytest.raises((ProviderRefusal, ProviderClassError)) as raised:
+        TaskExecutor(ProviderClass(name, settings, "zone")).run(ListZonesTask())
+    error = raised.value
+    if isinstance(error, ProviderClassError):
+        assert error.failed.kind == "refused"
+        return f"{error.failed.sentence}: {error.failed.detail}"
+    return str(error)
+
+
+def test_missing_package_or_class_error_says_what_to_install() -> None:
+    assert refusal("octodns_nowhere.NowhereProvider") == (
+        "the octoDNS provider octodns_nowhere.NowhereProvider needs the package octodns_nowhere, "
+        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-nowhere"
+    )
+    assert refusal("nowhere.X").endswith(f"is not installed: {PIP} 'dnslb[octodns]'")
+    assert refusal("octodns_bind.nowhere.X") == (
+        "the octoDNS provider octodns_bind.nowhere.X needs the module octodns_bind.nowhere, "
+        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-bind"
+    )
+    assert refusal("octodns_bind.Rfc2137Provider") == (
+        "the module octodns_bind has no class Rfc2137Provider; available: BindProvider, "
+        "Rfc2136Provider, ZoneFileProvider"
+    )
+    assert "can write zones" in refusal("octodns_bind.AxfrSource")
+    assert "can write zones" in refusal("octodns_bind.isdir")
+
+
+def test_missing_octodns_error_shows_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
+    assert refusal("octodns_route53.Route53Provider") == (
+        f"octoDNS is not installed: {PIP} 'dnslb[octodns]' octodns-route53"
+    )
+    assert refusal("octodns.provider.yaml.YamlProvider") == (
+        f"octoDNS is not installed: {PIP} 'dnslb[octodns]'"
+    )
+    monkeypatch.setattr(sys, "path", [*sys.path, PACKAGED_CLASS_DIR])
+    assert refusal("octodns_route53.Route53Provider").endswith(
+        f" --target {PACKAGED_CLASS_DIR} octodns octodns-route53"
+    )
+
+
+def test_missing_dependency_of_provider_class_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "octodns_needy.py").write_text("import boto17\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    assert refusal("octodns_needy.X") == (
+        "the octoDNS provider octodns_needy.X needs the module boto17, which is not installed"
+    )
+
+
+def test_settings_rejected_by_provider_class_are_a_refusal(tmp_path: Path) -> None:
+    said = refusal(NAME, path=str(tmp_path), pat="x")
+    assert said.startswith(f"{NAME} rejected its settings in [octodns]: TypeError: ")
+    assert "'pat'" in said
+
+
+def test_rejected_credentials_are_permanent_and_network_errors_temporary(tmp_path: Path) -> None:
+    with pytest.raises(ProviderRefusal, match="wrong token"):
+        Stage(tmp_path, fault="unauthorized at populate").look(WWW.name)
+    with pytest.raises(ProviderTemporary, match="no route"):
+        Stage(tmp_path, fault="offline").look(WWW.name)
+
+
+@pytest.mark.parametrize(
+    ("name", "status", "kind"),
+    [
+        ("HTTPError", 403, "refused"),
+        ("HTTPError", 401, "refused"),
+        ("HTTPError", 500, "temporary"),
+        ("SupportsException", None, "refused"),
+        ("CloudflareAuthenticationError", None, "refused"),
+        ("ConnectTimeout", None, "temporary"),
+    ],
+)
+def test_exceptions_are_classified_as_permanent_or_temporary(
+    name: str, status: int | None, kind: str
+) -> None:
+    error = type(name, (Exception,), {"response": SimpleNamespace(status_code=status)})
+    with (
+        pytest.raises(ProviderClassError) as raised,
+        class_loader.convert_provider_errors("It failed"),
+    ):
+        raise error
+    assert raised.value.failed.kind == kind
+
+
+def test_unprintable_exception_is_reported_by_its_type() -> None:
+    class Mute(Exception):
+        def __str__(self) -> str:
+            raise ValueError
+
+    with (
+        pytest.raises(ProviderClassError) as raised,
+        class_loader.convert_provider_errors("It failed"),
+    ):
+        raise Mute
+    assert (raised.value.failed.sentence, raised.value.failed.detail) == ("It failed", "Mute")

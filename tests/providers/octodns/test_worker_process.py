@@ -1,0 +1,169 @@
+"""How a worker starts and ends, and what is said of one that is something else."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import traceback
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.errors import (
+    ConfigError,
+    ProviderError,
+    ProviderTemporary,
+)
+from dnslb.providers.octodns import worker_pool as process
+from dnslb.providers.octodns.class_loader import SecretScrubber
+from dnslb.providers.octodns.provider import OctodnsProvider
+from dnslb.providers.octodns.worker_pool import PROCESSES_MAX, Worker, WorkerJob, WorkerPool
+from dnslb.providers.octodns.worker_protocol import ListZonesResult, ListZonesTask, ProviderClass
+from tests.patience import PATIENCE_S
+from tests.providers.octodns.harness import (
+    AFTER,
+    BEFORE,
+    SECRET,
+    WWW,
+    ZONE,
+    Stage,
+    has_ended,
+    prepared,
+    worker_of,
+)
+
+
+async def test_worker_exits_when_its_stdin_closes(tmp_path: Path) -> None:
+    async with prepared(Stage(tmp_path)) as write:
+        process = worker_of(write)._process
+        assert process.stdin is not None
+        await process.stdin.aclose()
+        with trio.fail_after(PATIENCE_S):
+            assert await process.wait() == 1
+
+
+async def test_sigterm_and_sigint_do_not_interrupt_a_worker_write(tmp_path: Path) -> None:
+    stage = Stage(tmp_path)
+    async with prepared(stage) as write:
+        for number in (signal.SIGTERM, signal.SIGINT):
+            os.kill(worker_of(write)._process.pid, number)
+        assert (await write.send()).rrsets == (AFTER,)
+
+
+async def test_secrets_are_absent_from_worker_command_line_and_environment(tmp_path: Path) -> None:
+    async with prepared(Stage(tmp_path, token=SECRET)) as write:
+        process = Path(f"/proc/{worker_of(write)._process.pid}")
+        for name in ("cmdline", "environ"):
+            assert SECRET.encode() not in (process / name).read_bytes()
+
+
+async def test_settings_files_are_reread_after_a_failure(tmp_path: Path) -> None:
+    stage = Stage(tmp_path)
+    right, stage.settings = stage.settings, {"path": str(tmp_path / "missing")}
+    reads: list[object] = []
+
+    def renew() -> tuple[dict[str, object], list[str]] | None:
+        reads.append(None)
+        return (right, [SECRET]) if len(reads) == 2 else None
+
+    provider = stage.provider(renew=renew)
+    with pytest.raises(ProviderError, match="missing"):
+        await provider.read(ZONE, frozenset({WWW.name}))
+    reading = await provider.read(ZONE, frozenset({WWW.name}))
+    assert reading.rrsets == {WWW: BEFORE}
+
+
+# --------------------------------------------------------------------- processes of other kinds
+
+
+async def ask_instead(
+    monkeypatch: pytest.MonkeyPatch, code: str, deadline_s: float = PATIENCE_S
+) -> str:
+    """What is said of a worker that is this program."""
+    monkeypatch.setattr(process, "COMMAND", (sys.executable, "-c", code))
+    worker = await Worker.start(SecretScrubber((), {}))
+    try:
+        with pytest.raises(ProviderError) as raised:
+            await worker.run_task(ListZonesTask(), ListZonesResult, deadline_s, "Trying")
+    finally:
+        await worker.aclose()
+    assert has_ended(worker._process)
+    return str(raised.value)
+
+
+async def test_hanging_worker_is_killed_by_its_own_timer(monkeypatch: pytest.MonkeyPatch) -> None:
+    code = (
+        "import signal\n"
+        "from dnslb.providers.octodns.worker import DaemonChannel, configure_process\n"
+        "signal.signal(signal.SIGALRM, signal.SIG_IGN)\n"
+        "configure_process(); channel = DaemonChannel(); channel.set_kill_timer(1)\n"
+        "while True: pass"
+    )
+    assert "timed out and was killed" in await ask_instead(monkeypatch, code)
+
+
+async def test_response_of_the_wrong_type_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    code = 'print(\'{"type": "Planned"}\')'
+    assert "a response of the wrong type" in await ask_instead(monkeypatch, code)
+
+
+async def test_output_without_newline_is_not_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "exited with code 0 without responding" in await ask_instead(
+        monkeypatch, "import sys; sys.stdin.readline(); sys.stdout.write('{}')"
+    )
+
+
+async def test_worker_that_closes_stdout_but_keeps_running_is_killed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(process, "CLOSE_S_MAX", 0.1)
+    code = "import os, time; os.close(1); time.sleep(3600)"
+    assert "did not respond" in await ask_instead(monkeypatch, code)
+
+
+async def test_failure_to_start_the_worker_is_a_temporary_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(process, "COMMAND", ("/nonexistent/python",))
+    with pytest.raises(ProviderTemporary, match="cannot start"):
+        await Worker.start(SecretScrubber((), {}))
+
+
+async def test_number_of_concurrent_workers_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(process, "COMMAND", ("sh", "-c", 'while read line; do echo "{}"; done'))
+    pool = WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {}))
+    jobs = [WorkerJob(pool) for _ in range(PROCESSES_MAX + 1)]
+
+    async def work(job: WorkerJob) -> None:
+        with pytest.raises(ProviderError, match="sent an invalid response"):
+            await job.run_task(ListZonesTask(), ListZonesResult, PATIENCE_S, "Trying")
+
+    for job in jobs[:-1]:
+        await work(job)
+    with trio.move_on_after(0.05) as limit:
+        await work(jobs[-1])
+    assert limit.cancelled_caught
+    assert pool.places.borrowed_tokens == PROCESSES_MAX
+    await jobs[0].aclose()
+    await work(jobs[-1])
+    for job in jobs:
+        await job.aclose()
+        await job.aclose()
+    assert pool.places.borrowed_tokens == 0
+
+
+def test_non_utf8_setting_is_a_config_error_that_hides_the_value() -> None:
+    # As an environment variable has it whose bytes are no text.
+    with pytest.raises(ConfigError, match="not valid UTF-8") as raised:
+        OctodnsProvider("a.B", {"a": [f"{SECRET}\udc80"]}, "o")
+    shown = "".join(traceback.format_exception(raised.value))
+    assert SECRET not in shown
+
+
+def test_octodns_is_not_loaded_into_the_daemon() -> None:
+    code = "import sys, dnslb.providers.octodns.provider; print('octodns' in sys.modules)"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert done.stdout == "False\n"

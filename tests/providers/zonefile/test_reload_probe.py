@@ -1,0 +1,219 @@
+"""The reload test of a zone file: its marker, and its course in simulated time."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+import dns.zone
+import pytest
+import trio
+from trio.testing import MockClock
+
+from dnslb.model.current_time import Now
+from dnslb.model.dns.readiness import WriteBlocked
+from dnslb.model.dns.records import ServedText
+from dnslb.net.clock import Clock
+from dnslb.providers.zonefile.parser import ZoneText, parse
+from dnslb.providers.zonefile.reload import ReloadCommand
+from dnslb.providers.zonefile.reload_marker import (
+    ReloadMarker,
+    can_hold_marker,
+    marker_in,
+    with_marker,
+)
+from dnslb.providers.zonefile.reload_probe import ProbedFile, ReloadProbe
+from tests.providers.alert_recorder import Board
+
+ZONE = "example.org"
+HEAD = "$TTL 60\n@ SOA ns h 1 3600 600 86400 300\n@ NS ns.example.net.\n"
+
+
+def parsed(text: str) -> ZoneText:
+    return parse(text, ZONE, "file", frozenset(), lambda name: "")
+
+
+@pytest.mark.parametrize(
+    "tail", ["", "www A 192.0.2.1 ; no line end", "$ORIGIN sub.example.org.\n"]
+)
+def test_marker_is_appended_once_and_then_replaced(tail: str) -> None:
+    first, second = ReloadMarker.at(1e9), ReloadMarker.at(2e9)
+    text = with_marker(parsed(with_marker(parsed(HEAD + tail), first, 60)), second, 60)
+    assert text.startswith(HEAD + tail)
+    assert marker_in(parsed(text)) == second
+    (record,) = dns.zone.from_text(text, ZONE).find_rdataset("_dnslb-reload", "TXT")
+    assert record.to_text() == f'"{second.text}"'
+
+
+def test_marker_that_is_commented_out_or_damaged_does_not_count() -> None:
+    text = with_marker(parsed(HEAD), ReloadMarker.at(1e9), 60)
+    assert marker_in(parsed(text.replace("_dnslb", "; _dnslb"))) is None
+    assert marker_in(parsed(text.replace("2001-09", "2001-19"))) is None
+
+
+def test_zone_that_is_a_dname_gets_no_marker() -> None:
+    assert not can_hold_marker(parsed(f"{HEAD}@ DNAME example.net.\n"))
+
+
+class SimulatedClock(Clock):
+    def now(self) -> Now:
+        return super().now()._replace(mono=trio.current_time(), wall=1e9 + trio.current_time())
+
+
+class Site:
+    """A zone file, a server that loads it when told to, and a controller that writes on request."""
+
+    def __init__(self, *, dry_run: bool = False, timeout_s: float = 60.0) -> None:
+        self.clock, self.alerts = SimulatedClock(), Board()
+        self.marker: ReloadMarker | None = None
+        self.server: ServedText | None = ServedText(1, (), is_guessed=False)
+        self.loads_at_once = False
+        self.is_paused = False
+        self.writes = 0
+        self.probe = ReloadProbe(
+            self._ask, self._file, None, self.clock, timeout_s=timeout_s, dry_run=dry_run
+        )
+        self.probe.set_listener(self)
+
+    async def _ask(self, zone: str, name: str) -> list[ServedText]:
+        return [self.server] if self.server else []
+
+    def _file(self, zone: str) -> ProbedFile:
+        return ProbedFile(Path("db"), self.marker, (1, 1 + self.writes))
+
+    def zones(self) -> Collection[str]:
+        return [ZONE]
+
+    def report_changed(self, zones: Collection[str]) -> None:
+        if zones and self.probe.wants_write(ZONE) and not self.is_paused:
+            self.marker, self.writes = ReloadMarker.at(self.clock.now().wall), self.writes + 1
+            self.probe.note_written(ZONE, self.marker)
+            if self.loads_at_once:
+                self.load()
+
+    def report_unresponsive(self, why: str | None) -> None:
+        raise AssertionError("the probe reports no outages")
+
+    def load(self) -> None:
+        assert self.marker is not None
+        self.server = ServedText(1 + self.writes, (self.marker.text,), is_guessed=False)
+
+    async def run(self, seconds: float) -> None:
+        with trio.move_on_after(seconds):
+            await self.probe.run(self.alerts)
+
+    @property
+    def is_blocked(self) -> bool:
+        return self.probe.blocker(ZONE) is not None
+
+    @property
+    def note(self) -> str:
+        severity, sentence = self.alerts.rows.get(("reload-untested", "zone files"), ("info", ""))
+        assert severity == "info"
+        return sentence
+
+
+@pytest.mark.parametrize(("timeout_s", "delay_s"), [(60, 80), (600, 590)])
+async def test_server_that_reloads_by_itself_raises_no_alarm(
+    autojump_clock: MockClock, timeout_s: float, delay_s: float
+) -> None:
+    site = Site(timeout_s=timeout_s)
+    await site.run(delay_s)
+    assert not site.is_blocked
+    assert "waiting for the test record" in site.note
+    site.load()
+    await site.run(600)
+    assert (site.is_blocked, site.note, site.writes) == (False, "", 1)
+
+
+async def test_manual_reload_does_not_end_the_blocker_but_a_command_does(
+    autojump_clock: MockClock,
+) -> None:
+    site = Site()
+    await site.run(100)
+    assert "no file-reload-command is set" in str(site.probe.blocker(ZONE))
+    site.load()
+    await site.run(300)
+    assert (site.is_blocked, site.writes) == (True, 2)
+    site.loads_at_once = True
+    site.load()
+    site.probe.set_command(ReloadCommand("true"))
+    await site.run(300)
+    assert (site.is_blocked, site.note, site.writes) == (False, "", 3)
+
+
+async def test_blocker_ends_when_the_server_starts_to_reload_in_time(
+    autojump_clock: MockClock,
+) -> None:
+    site = Site()
+    await site.run(100)
+    site.loads_at_once = True
+    site.load()
+    await site.run(20)
+    assert (site.is_blocked, site.writes) == (False, 2)
+
+
+async def test_unserved_marker_of_an_earlier_run_shows_without_a_write(
+    autojump_clock: MockClock,
+) -> None:
+    site = Site(dry_run=True)
+    site.marker = ReloadMarker.at(site.clock.now().wall - 100)
+    with pytest.raises(WriteBlocked, match="no name server served the test record"):
+        await site.probe.caveat(ZONE)
+    await site.run(5)
+    assert (site.is_blocked, site.writes) == (True, 0)
+    site.load()
+    assert "no file-reload-command is set" in (await site.probe.caveat(ZONE)).text
+
+
+@pytest.mark.parametrize(("dry_run", "why"), [(True, "dry run"), (False, "paused")])
+async def test_zone_that_may_not_be_written_is_reported_as_untested(
+    autojump_clock: MockClock, dry_run: bool, why: str
+) -> None:
+    site = Site(dry_run=dry_run)
+    site.is_paused = not dry_run
+    await site.run(200)
+    assert (site.is_blocked, site.writes) == (False, 0)
+    assert why in site.note
+
+
+@pytest.mark.parametrize("server", [None, ServedText(77, (), is_guessed=True)])
+async def test_nothing_is_written_if_no_server_has_this_zone(
+    autojump_clock: MockClock, server: ServedText | None
+) -> None:
+    site = Site()
+    site.server = server
+    await site.run(200)
+    assert (site.is_blocked, site.writes) == (False, 0)
+    assert "no server was found" in site.note
+
+
+async def test_marker_that_others_remove_is_written_again_without_an_alarm(
+    autojump_clock: MockClock,
+) -> None:
+    site = Site()
+    await site.run(5)
+    site.marker, site.loads_at_once = None, True
+    await site.run(200)
+    assert (site.is_blocked, site.note, site.writes) == (False, "", 2)
+
+
+@pytest.mark.parametrize("loads_at_once", [True, False])
+async def test_pending_test_is_reported_within_seconds_unless_the_server_reloads(
+    autojump_clock: MockClock, loads_at_once: bool
+) -> None:
+    site = Site()
+    site.loads_at_once = loads_at_once
+    for elapsed_s in (2, 4, 6):
+        await site.run(2.001)
+        assert bool(site.note) == (elapsed_s == 6 and not loads_at_once)
+
+
+async def test_zone_is_reported_as_untested_until_its_removed_marker_is_written_again(
+    autojump_clock: MockClock,
+) -> None:
+    site = Site()
+    await site.run(3)
+    site.marker = None
+    await site.run(30)
+    assert "has not run yet" in site.note

@@ -1,0 +1,56 @@
+"""A failed HTTP check names HTTP/2 as its cause only if the server speaks nothing else."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+import trustme
+
+from dnslb.compat.reasons import decode_reason, encode_reason
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.http import TrustStore
+from tests.sources.prober import endpoints
+
+HOST = "127.0.0.1"
+SETTINGS = bytes.fromhex("000006 04 00 00000000 0003 00000064")
+
+
+async def mismatch(monitor: Monitor) -> Reason | None:
+    trust = TrustStore()
+    return await find_mismatch(monitor, trust, (await http.check(monitor, trust)).reason)
+
+
+@pytest.mark.parametrize(
+    ("response", "expected"),
+    [(SETTINGS, Reason("not-http", cause="http2")), (b"SSH-2.0-OpenSSH\r\n", None)],
+)
+async def test_clear_text_http2_is_recognized(response: bytes, expected: Reason | None) -> None:
+    async def serve(stream: trio.abc.Stream) -> None:
+        await stream.receive_some()
+        await stream.send_all(response)
+
+    async with endpoints.serving(serve) as port:
+        assert await mismatch(Monitor("http", HOST, port, timeout_s=30)) == expected
+
+
+@pytest.mark.parametrize(
+    ("protocols", "cause"), [(["h2"], "http2"), (["h2", "http/1.1"], None), ([], None)]
+)
+async def test_http2_over_tls_is_recognized(protocols: list[str], cause: str | None) -> None:
+    ca = trustme.CA()
+    context = endpoints.shown(ca.issue_cert(HOST))
+    if protocols:
+        context.set_alpn_protocols(protocols)
+    options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()))
+
+    async def hang_up_after_handshake(stream: trio.abc.Stream) -> None:
+        await stream.send_all(b"")
+
+    async with endpoints.serving(hang_up_after_handshake, context) as port:
+        why = await mismatch(Monitor("https", HOST, port, timeout_s=30, http=options))
+    assert (why and why.cause) == cause
+    assert why is None or decode_reason(encode_reason(why)) == why

@@ -1,0 +1,453 @@
+"""The service, ``dns``, ``tls`` and scripted ``tcp`` checks, against scripted servers.
+
+`RECORDED` holds what Debian 12's servers sent and accepted; tests/system/test_service_checks.py
+runs the servers themselves. The error responses follow each protocol's specification.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import closing
+
+import dns.flags
+import dns.message
+import dns.rcode
+import pytest
+import trio
+import trustme
+
+from dnslb.compat.reasons import decode_reason, encode_reason
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
+from dnslb.model.checks.service_protocols import SERVICES, Role, Service
+from dnslb.sources.prober.checks.dns import SERVER_FAILURE
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.service_base import ServerStates, key_of
+from dnslb.sources.prober.checks.services import mysql
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
+from tests.patience import PATIENCE_S
+from tests.sources.prober import endpoints, http_check_paths
+
+HOST = "127.0.0.1"
+TIMEOUT_S = min(PATIENCE_S, 60)
+MYSQL_GREETING = (
+    b"d\0\0\0\n5.5.5-10.11.19-MariaDB-0+deb12u1\0\x05\0\0\0(\\tV24Pr\0\xfe\xf7\x08\x02\0\xff\x81"
+    b"\x15\0\0\0\0\0\0\x1d\0\0\0q_hlgAM@:>iu\0mysql_native_password\0"
+)
+MYSQL_LOGIN = (
+    b"=\0\0\x01\x01\x82\x08\0\0\0\0\x01!" + bytes(23) + b"dnslb\0\0mysql_native_password\0"
+)
+MYSQL_DENIED = (
+    b"H\0\0\x02\xff\x15\x04#28000Access denied for user 'dnslb'@'localhost' (using password: NO)"
+)
+RECORDED: dict[Service, tuple[bytes, ...]] = {
+    "imap": (b"", b"* OK [CAPABILITY IMAP4rev1] Dovecot (Debian) ready.\r\n", b"a LOGOUT\r\n"),
+    "ldap": (
+        b"0\x0c\x02\x01\x01`\x07\x02\x01\x03\x04\0\x80\0",
+        b"0\x0c\x02\x01\x01a\x07\n\x01\0\x04\0\x04\0",
+        b"0\x05\x02\x01\x02B\0",
+    ),
+    "mqtt": (b"\x10\x0c\0\x04MQTT\x04\x02\0<\0\0", b" \x02\0\0", b"\xe0\0"),
+    "mysql": (b"", MYSQL_GREETING, MYSQL_LOGIN, b"\x07\0\0\x02\0\0\0\x02\0\0\0", b"\x01\0\0\0\x01"),
+    "postgres": (
+        b"\0\0\0&\0\x03\0\0user\0dnslb\0database\0postgres\0\0",
+        b"R\0\0\0\x17\0\0\0\nSCRAM-SHA-256\0\0",
+        b"",
+    ),
+    "redis": (b"*1\r\n$4\r\nPING\r\n", b"+PONG\r\n", b""),
+    "smtp": (b"", b"220 mail.example.org ESMTP Postfix\r\n", b"QUIT\r\n"),
+    "ssh": (b"", b"SSH-2.0-OpenSSH_9.2p1 Debian-2+deb12u10\r\n", b"SSH-2.0-dnslb\r\n"),
+}
+"""The messages of each exchange, alternating between the check and the server."""
+
+
+class Script:
+    """A server that plays its side of ``messages``, a byte at a time, and records the other."""
+
+    def __init__(self, *messages: bytes) -> None:
+        self.messages = messages
+        self.connections = 0
+        self.received = b""
+        self.saw_fin = trio.Event()
+
+    async def __call__(self, stream: trio.abc.Stream) -> None:
+        self.connections += 1
+        for request, response in zip(self.messages[::2], self.messages[1::2], strict=False):
+            for _ in request:
+                self.received += await stream.receive_some(1)
+            for byte in response:
+                await stream.send_all(bytes([byte]))
+        async for data in stream:
+            self.received += data
+        self.saw_fin.set()
+
+
+def postgres_server(*, is_pooler: bool) -> endpoints.Serve:
+    """Return a server that responds to startup messages as PgBouncer or PostgreSQL does."""
+    fields = b"C08P01\0Mno username supplied\0" if is_pooler else b"C28000\0RProcessStartupPacket\0"
+    error = b"SFATAL\0" + fields + b"\0"
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        request = await stream.receive_some()
+        if request == RECORDED["postgres"][0]:
+            await stream.send_all(RECORDED["postgres"][1])
+        elif request[4:8] == b"\0\x03\0\0":
+            await stream.send_all(b"E" + (len(error) + 4).to_bytes(4) + error)
+
+    return serve
+
+
+@pytest.fixture
+def states() -> Iterator[ServerStates]:
+    with closing(ServerStates()) as states:
+        yield states
+
+
+async def check(
+    service: Service, port: int, states: ServerStates, timeout_s: float = TIMEOUT_S
+) -> CheckResult:
+    monitor = Monitor("tcp", HOST, port, service=service, timeout_s=timeout_s)
+    return await check_once(monitor, CheckContext(TrustStore(), servers=states))
+
+
+def set_completed(states: ServerStates, service: Service, port: int) -> None:
+    states.spoken.add(key_of(Monitor("tcp", HOST, port, service=service)))
+
+
+@pytest.mark.parametrize("service", SERVICES)
+async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service: Service) -> None:
+    script = Script(*RECORDED[service])
+    async with endpoints.serving(script) as port:
+        monitor = Monitor("tcp", HOST, port, service=service, timeout_s=TIMEOUT_S)
+        assert await http_check_paths.check_without_task(monitor) == SUCCESS
+        with trio.fail_after(PATIENCE_S):
+            await script.saw_fin.wait()
+    assert script.received == b"".join(RECORDED[service][::2])
+
+
+def postgres_error(code: str, message: str) -> bytes:
+    body = f"SFATAL\0C{code}\0M{message}\0\0".encode()
+    return b"E" + (len(body) + 4).to_bytes(4) + body
+
+
+CACHED = "server login has been failing, cached error:"
+"""How recent versions of PgBouncer repeat the error of their own last login."""
+
+
+def mysql_error(code: int, message: str, number: int = 0) -> bytes:
+    body = b"\xff" + code.to_bytes(2, "little") + message.encode()
+    return len(body).to_bytes(3, "little") + bytes([number]) + body
+
+
+@pytest.mark.parametrize(
+    ("service", "response", "message"),
+    [
+        ("redis", b"-NOAUTH Authentication required.\r\n", "success"),
+        ("redis", b"-LOADING Redis is loading\r\n", "with the error LOADING"),
+        ("redis", b"-MASTERDOWN Link with MASTER is down\r\n", "with the error MASTERDOWN"),
+        ("redis", b"-ERR max number of clients reached\r\n", "max number of clients"),
+        ("redis", b"-ERR unknown\x1b command\r\n", 'despite the error "ERR unknown command"'),
+        ("postgres", postgres_error("28000", "no pg_hba.conf entry"), "success"),
+        ("postgres", postgres_error("57P03", "the database system is starting up"), "starting up"),
+        ("postgres", postgres_error("53300", "sorry, too many clients already"), "too many"),
+        ("postgres", postgres_error("08P01", "no such user"), "success"),
+        ("postgres", postgres_error("08P01", "server login has been failing, try"), "failing"),
+        ("postgres", postgres_error("08P01", f"{CACHED} connect failed"), "connect failed"),
+        ("postgres", postgres_error("08P01", f"{CACHED} no pg_hba.conf entry"), "despite the"),
+        ("postgres", postgres_error("08P01", f'{CACHED} database "postgres" does'), "despite the"),
+        ("postgres", postgres_error("08P01", "odd"), 'despite the error "08P01 odd"'),
+        ("mysql", mysql_error(1130, "Host is not allowed"), "success"),
+        ("mysql", mysql_error(1040, "Too many"), "1040, too many connections"),
+        ("mysql", mysql_error(1234, "odd"), 'despite the error 1234 "odd"'),
+        ("smtp", b"220-mail.example.org\r\n220 ready\r\n", "success"),
+        ("smtp", b"421 4.3.2 not now\r\n", "code 421"),
+        ("smtp", b"220-mail.example.org\r\n421 4.3.2 busy\r\n", "code 421"),
+        ("smtp", b"554 5.7.1 client blocked\r\n", 'despite the error "554 5.7.1 client blocked"'),
+        ("imap", b"* BYE overloaded\r\n", "rejects connections"),
+        ("ssh", b"welcome\r\nSSH-2.0-x\r\n", "success"),
+        ("ssh", b"Not allowed at this time\r\n", "success"),
+        ("ldap", bytes.fromhex("308400000010 020101 618400000007 0a0130 0400 0400"), "success"),
+        ("ldap", bytes.fromhex("300c 020101 6107 0a0134 0400 0400"), "unavailable"),
+        ("ldap", bytes.fromhex("300c 020101 6107 0a0150 0400 0400"), "despite the error LDAP"),
+        ("mqtt", b" \x02\0\x05", "success"),
+        ("mqtt", b" \x02\0\x03", "unavailable"),
+        ("mqtt", b" \x02\0\x01", "despite the error MQTT"),
+    ],
+    ids=lambda value: value[:24] if isinstance(value, str) else value[:6].hex(),
+)
+async def test_first_reply_decides_the_result_and_proves_the_protocol(
+    states: ServerStates, service: Service, response: bytes, message: str
+) -> None:
+    script = Script(RECORDED[service][0], response)
+    async with endpoints.serving(script) as port:
+        result = await check(service, port, states)
+        script.messages = RECORDED[service][0], b"hi\r\n" * 50
+        foreign = await check(service, port, states)
+    assert message in result.message
+    assert result.healthy == message.startswith(("success", "despite"))
+    assert (foreign.healthy, foreign.message[:19]) == (False, "the response is not")
+
+
+@pytest.mark.parametrize(
+    ("code", "message", "healthy", "kind"),
+    [
+        (3032, "The server is currently in offline mode", False, "other"),
+        (9999, "The server is currently in offline mode since 03:00", False, "other"),
+        (3159, "Connections using insecure transport are prohibited", True, "service-error"),
+    ],
+)
+async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
+    states: ServerStates, code: int, message: str, healthy: bool, kind: str
+) -> None:
+    script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, mysql_error(code, f"#HY000{message}", 2))
+    async with endpoints.serving(script) as port:
+        result = await check("mysql", port, states)
+        assert await check("mysql", port, states) == result
+    assert (result.healthy, result.reason.kind) == (healthy, kind)
+    assert (f'"{message}"' if healthy else "offline mode") in result.message
+
+
+async def test_unfinished_smtp_greeting_passes_without_a_command(states: ServerStates) -> None:
+    script = Script(b"", b"220-mx.example.org\r\n")
+    async with endpoints.serving(script) as port:
+        set_completed(states, "smtp", port)
+        with trio.fail_after(PATIENCE_S):
+            # A loaded machine may miss the short timeout.
+            while await check("smtp", port, states, 0.3) != SUCCESS:
+                pass
+            await script.saw_fin.wait()
+    assert script.received == b""
+
+
+async def test_late_greeting_passes_within_the_greeting_time(states: ServerStates) -> None:
+    async def serve(stream: trio.abc.Stream) -> None:
+        await trio.sleep(0.1)
+        await stream.send_all(RECORDED["smtp"][1])
+
+    async with endpoints.serving(serve) as port:
+        monitor = Monitor("tcp", HOST, port, service="smtp", timeout_s=0.01, greeting_s=TIMEOUT_S)
+        assert await check_once(monitor, CheckContext(TrustStore())) == SUCCESS
+
+
+@pytest.mark.parametrize("service", ["redis", "mysql"])
+async def test_server_that_never_completed_the_exchange_stays_up_until_it_refuses(
+    states: ServerStates, service: Service
+) -> None:
+    async with endpoints.serving(Script(b"", b"\x15\x03\x03\0\x02\x02\x46\n")) as port:
+        result = await check(service, port, states)
+    assert (result.healthy, result.reason.kind) == (True, "connect-only")
+    assert decode_reason(encode_reason(result.reason)) == result.reason
+    with endpoints.refusing() as port:
+        assert await check(service, port, states) == CheckResult(False, REFUSED)
+
+
+async def test_silence_fails_only_after_a_completed_exchange(states: ServerStates) -> None:
+    script = Script()
+    async with endpoints.serving(script) as port:
+        assert (await check("redis", port, states, 1.0)).reason.kind == "connect-only"
+        script.messages = RECORDED["redis"]
+        assert await check("redis", port, states) == SUCCESS
+        script.messages = ()
+        assert (await check("redis", port, states, 0.05)).reason.kind == "timeout"
+
+
+AUTH = b"*3\r\n$4\r\nAUTH\r\n$2\r\nme\r\n$7\r\nhunter2\r\n"
+PING, ROLE = RECORDED["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
+INFO = b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
+LOGGED_IN = (AUTH, b"+OK\r\n", PING, b"+PONG\r\n")
+REJECTED = (AUTH, b"-ERR unknown command, args: 'hunter2'\r\n", PING, b"-NOAUTH no\r\n")
+PRIMARY = (ROLE, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
+
+
+def replica(link: bytes, down_s: int | None = None) -> tuple[bytes, ...]:
+    role = b"*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$%d\r\n%b\r\n:-1\r\n" % (len(link), link)
+    info = f"role:slave\r\nmaster_link_down_since_seconds:{down_s}\r\n".encode()
+    rest = () if down_s is None else (INFO, b"$%d\r\n%b\r\n" % (len(info), info))
+    return (*LOGGED_IN, ROLE, role, *rest)
+
+
+@pytest.mark.parametrize(
+    ("role", "messages", "healthy"),
+    [
+        pytest.param("primary", (*LOGGED_IN, *PRIMARY), True, id="primary"),
+        pytest.param("primary", replica(b"connected"), False, id="wrong-role"),
+        pytest.param("primary", (*LOGGED_IN[:3], b"-LOADING\r\n"), False, id="loading"),
+        pytest.param("primary", (*REJECTED, ROLE, b"-NOAUTH no\r\n"), None, id="wrong-password"),
+        pytest.param("primary", (AUTH, b"hi\r\n", PING, b"hi\r\n"), None, id="not-redis"),
+        pytest.param("replica", replica(b"connected"), True, id="replica"),
+        pytest.param("replica", replica(b"connect", 7), True, id="link-lost"),
+        pytest.param("replica", replica(b"sync", -1), False, id="never-synchronized"),
+        pytest.param("replica", replica(b"sync", 1_700_000_000), False, id="old-redis"),
+        pytest.param(None, (*LOGGED_IN[:3], b"-LOADING\r\n"), False, id="loading-without-role"),
+        pytest.param(None, REJECTED, True, id="wrong-password-without-role"),
+    ],
+)
+async def test_redis_login_and_role_add_to_the_check(
+    role: Role | None, messages: tuple[bytes, ...], healthy: bool | None
+) -> None:
+    script, login = Script(*messages), {"user": "me", "password": SourcedValue("", "hunter2")}
+    async with endpoints.serving(script) as port:
+        monitor = Monitor(
+            "tcp", HOST, port, service="redis", role=role, timeout_s=TIMEOUT_S, **login
+        )
+        result = await http_check_paths.check_without_task(monitor)
+    assert result.healthy is healthy
+    assert "hunter2" not in result.message
+    assert script.received == b"".join(messages[::2])
+
+
+async def test_refused_mysql_login_is_not_repeated_until_its_time(states: ServerStates) -> None:
+    script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_DENIED)
+    async with endpoints.serving(script) as port:
+        assert [await check("mysql", port, states) for _ in range(5)] == [mysql.REFUSED] * 5
+        assert script.connections == 1
+        states.of(Monitor("tcp", HOST, port, service="mysql")).refused_at -= mysql.REFUSED_RETRY_S
+        script.messages = RECORDED["mysql"]
+        assert await check("mysql", port, states) == SUCCESS
+
+
+async def test_mysql_checks_share_one_connection_while_the_server_hangs(
+    states: ServerStates,
+) -> None:
+    script, resumed = Script(*RECORDED["mysql"]), trio.Event()
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        await resumed.wait()
+        await script(stream)
+
+    async with endpoints.serving(serve) as port:
+        set_completed(states, "mysql", port)
+        for _ in range(3):
+            assert (await check("mysql", port, states, 0.2)).reason.kind == "timeout"
+        resumed.set()
+        assert await check("mysql", port, states) == SUCCESS
+    assert script.connections == 1
+
+
+MISMATCH = "the response does not contain 'OK'; received \"VERSION 1.6\""
+
+
+async def test_wrong_response_on_an_open_connection_is_not_called_a_timeout() -> None:
+    async with endpoints.serving(Script(b"", b"VERSION 1.6\r\n")) as port:
+        monitor = Monitor("tcp", HOST, port, expect_text="OK", timeout_s=0.2)
+        with trio.fail_after(PATIENCE_S):
+            # A loaded machine may miss the short timeout.
+            while (await check_once(monitor, CheckContext(TrustStore()))).message != MISMATCH:
+                pass
+
+
+@pytest.mark.parametrize(
+    ("expect_text", "message"),
+    [("VERSION", "success"), ("", "success"), ("OK", MISMATCH)],
+)
+async def test_tcp_check_sends_and_expects_text(expect_text: str, message: str) -> None:
+    asked: list[bytes] = []
+    serve = endpoints.answering(b"VER", b"SION 1.6\r\n", asked=asked, closing=True)
+    async with endpoints.serving(serve) as port:
+        monitor = Monitor("tcp", HOST, port, send="version\r\n\r\n", expect_text=expect_text)
+        assert (await http_check_paths.check_without_task(monitor)).message == message
+    assert asked == [b"version\r\n\r\n"]
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"), [("a.example", "other"), ("b.example", "certificate-name")]
+)
+async def test_tls_check_verifies_the_certificate(name: str, kind: str) -> None:
+    ca = trustme.CA()
+    options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()), server_name=name)
+    async with endpoints.serving(
+        endpoints.hang, endpoints.shown(ca.issue_cert("a.example"))
+    ) as port:
+        result = await http_check_paths.check_without_task(Monitor("tls", HOST, port, http=options))
+    assert (result.healthy, result.reason.kind) == (name == "a.example", kind)
+
+
+@pytest.mark.parametrize(
+    ("path", "rcode", "flags", "message"),
+    [
+        ("", dns.rcode.REFUSED, 0, "success"),
+        ("", dns.rcode.SERVFAIL, 0, SERVER_FAILURE.message),
+        ("/a.example", dns.rcode.NOERROR, dns.flags.AA, "success"),
+        (
+            "/a.example",
+            dns.rcode.NOERROR,
+            0,
+            "the query for a.example returned only a referral to other name servers",
+        ),
+        ("/a.example", dns.rcode.SERVFAIL, 0, "the query for a.example returned SERVFAIL"),
+    ],
+)
+async def test_dns_check_needs_an_answer_only_for_a_name(
+    path: str, rcode: dns.rcode.Rcode, flags: int, message: str
+) -> None:
+    async def serve() -> None:
+        data, client = await sock.recvfrom(512)
+        response = dns.message.make_response(dns.message.from_wire(data))
+        name = f"{path[1:]}." if path else r"dnslb-[0-9a-f]{12}\.localhost\."
+        assert re.fullmatch(name, response.question[0].name.to_text())
+        assert bool(response.flags & dns.flags.RD) == bool(path)
+        response.set_rcode(rcode)
+        response.flags |= flags
+        await sock.sendto(bytes([data[0] ^ 1]) + data[1:], client)  # another id is ignored
+        await sock.sendto(response.to_wire(), client)
+
+    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as sock:
+        await sock.bind((HOST, 0))
+        monitor = Monitor("dns", HOST, sock.getsockname()[1], path)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(serve)
+            assert (await http_check_paths.check_without_task(monitor)).message == message
+    assert await http_check_paths.check_without_task(monitor) == CheckResult(False, REFUSED)
+
+
+@pytest.mark.parametrize(
+    ("messages", "expect_text"),
+    [
+        pytest.param(RECORDED["smtp"], "220", id="smtp"),
+        pytest.param(RECORDED["imap"], "* OK", id="imap"),
+        pytest.param(RECORDED["mqtt"], " \x02", id="mqtt"),
+    ],
+)
+async def test_tls_check_reaches_the_service_behind_a_proxy_and_says_goodbye(
+    messages: tuple[bytes, ...], expect_text: str
+) -> None:
+    ca, script = trustme.CA(), Script(*messages)
+    options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()))
+    certificate = endpoints.shown(ca.issue_cert(HOST))
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        # Send each response in one piece, as the real servers do.
+        script.received = await stream.receive_some() if messages[0] else b""
+        await stream.send_all(messages[1])
+        script.messages = ()
+        await script(stream)
+
+    async def run(port: int) -> CheckResult:
+        texts = {"send": messages[0].decode(), "expect_text": expect_text}
+        url = f"tls://{HOST}:{port}"
+        monitor = Monitor.from_url(url, http=options, timeout_s=TIMEOUT_S, **texts)
+        return await http_check_paths.check_without_task(monitor)
+
+    async def without_backend(stream: trio.abc.Stream) -> None:
+        await stream.send_all(b"")  # completes the handshake
+
+    async with endpoints.serving(serve, certificate) as port:
+        assert await run(port) == SUCCESS
+        with trio.fail_after(PATIENCE_S):
+            await script.saw_fin.wait()
+    assert script.received == messages[0] + messages[2]
+    async with endpoints.serving(without_backend, certificate) as port:
+        assert (await run(port)).healthy is False
+
+
+async def test_half_close_passes_only_if_the_server_reacts() -> None:
+    script = Script()
+    async with endpoints.serving(script) as port:
+        monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=TIMEOUT_S)
+        assert await http_check_paths.check_without_task(monitor) == SUCCESS
+    assert (script.received, script.saw_fin.is_set()) == (b"", True)
+    with endpoints.listening() as port:
+        monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=0.05)
+        assert (await check_once(monitor, CheckContext(TrustStore()))).reason.kind == "timeout"

@@ -1,0 +1,87 @@
+"""What an agent remembers across restarts about the protocols that servers have spoken."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.checks import spoken_protocols
+from dnslb.sources.prober.checks.spoken_protocols import FILE_NAME, SpokenProtocols
+from dnslb.sources.prober.prober import Prober
+from tests.patience import PATIENCE_S
+from tests.sources.prober import endpoints
+from tests.sources.prober.checks.services.test_services import HOST, RECORDED, TIMEOUT_S, Script
+
+SERVER = ("192.0.2.1", 6379, "redis")
+
+
+async def first_vote(port: int, state_dir: Path | None) -> int:
+    """Run a new prober until it has voted, and has stored what it learned."""
+    monitor = Monitor("tcp", HOST, port, service="redis", timeout_s=TIMEOUT_S, fall=1)
+    reports: list[Report] = []
+
+    async def deliver(report: Report) -> None:
+        reports.append(report)
+
+    def is_done() -> bool:
+        is_stored = state_dir is None or (state_dir / FILE_NAME).exists()
+        return bool(reports) and reports[-1].complete and is_stored
+
+    with trio.fail_after(PATIENCE_S):
+        async with trio.open_nursery() as nursery:
+            prober = Prober("a", state_dir=state_dir)
+            nursery.start_soon(prober.run, deliver, Watchable(MonitorList((monitor,))))
+            while not is_done():  # noqa: ASYNC110 - a thread writes the file
+                await trio.sleep(0.01)
+            nursery.cancel_scope.cancel()
+    return reports[-1].votes[0]
+
+
+async def test_server_that_spoke_before_a_restart_is_not_connect_only(tmp_path: Path) -> None:
+    script = Script(*RECORDED["redis"])
+    async with endpoints.serving(script) as port:
+        assert await first_vote(port, tmp_path) == UP
+        script.messages = RECORDED["redis"][0], b"garbage\r\n"
+        assert await first_vote(port, tmp_path) == DOWN
+        assert await first_vote(port, None) == UP
+
+
+@pytest.mark.parametrize("content", [b"", b"{}", b'[["a"]]', b'[["\xff", 1, "redis"]]'])
+def test_corrupt_file_is_reported_and_ignored(
+    tmp_path: Path, content: bytes, caplog: pytest.LogCaptureFixture
+) -> None:
+    (tmp_path / FILE_NAME).write_bytes(content)
+    assert SERVER not in SpokenProtocols(tmp_path)
+    assert "is corrupt" in caplog.text
+
+
+async def test_failed_write_is_logged_once_and_retried(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(spoken_protocols, "RETRY_S", 0.001)
+    directory = tmp_path / "later"
+    spoken = SpokenProtocols(directory)
+    spoken.add(SERVER)
+    with trio.fail_after(PATIENCE_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(spoken.run)
+            while SERVER not in SpokenProtocols(directory):
+                await trio.sleep(0.02)
+                if caplog.records:
+                    directory.mkdir(exist_ok=True)
+            nursery.cancel_scope.cancel()
+    assert caplog.text.count("cannot be written") == 1
+
+
+def test_oldest_server_is_forgotten_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(spoken_protocols, "SERVERS_MAX", 2)
+    spoken, servers = SpokenProtocols(), [("192.0.2.1", port, "redis") for port in (1, 2, 3)]
+    for server in servers:
+        spoken.add(server)
+    assert [server in spoken for server in servers] == [False, True, True]

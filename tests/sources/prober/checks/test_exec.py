@@ -1,0 +1,117 @@
+"""The check ``exec``: commands with the exit codes of Nagios plugins."""
+
+from __future__ import annotations
+
+import stat
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.compat.reasons import decode_reason
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks import exec as exec_check
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.receiver.codec import read_monitors
+from tests.reasons import outcome
+from tests.sources.prober import http_check_paths
+from tests.sources.statuses import HTTP, wire
+
+
+@pytest.fixture
+def plugin(tmp_path: Path) -> Path:
+    """Prints its arguments, and ends with the last of them."""
+    path = tmp_path / "check_it"
+    path.write_text('#!/bin/sh\necho "STATE - $1 $2$TOKEN | time=0.1"\nexit $3\n')
+    path.chmod(path.stat().st_mode | stat.S_IXUSR)
+    return path
+
+
+def monitor(text: str) -> Monitor:
+    return Monitor.from_url(text, may_run=True, timeout_s=60.0)
+
+
+@pytest.mark.parametrize(
+    ("code", "healthy", "message"),
+    [
+        (0, True, "success"),
+        (1, True, "exit 1 (warning)"),
+        (2, False, "STATE - 192.0.2.1 25 a"),
+        (3, None, "not checked: {} exited with code 3: STATE - 192.0.2.1 25 a"),
+        (77, None, "not checked: {} exited with code 77: STATE - 192.0.2.1 25 a"),
+    ],
+)
+async def test_exit_code_determines_health_and_message(
+    plugin: Path, code: int, healthy: bool | None, message: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TOKEN", "s3cret")
+    one = monitor(f"exec://192.0.2.1:25{plugin} {{host}} '{{port}} a' {code}")
+    result = await http_check_paths.check_without_task(one)
+    assert outcome(result) == (healthy, message.format(plugin))
+
+
+async def test_additional_exit_codes_can_be_configured_as_down(plugin: Path) -> None:
+    """Debian's check_dig says WARNING and its check_time UNKNOWN when nothing answers."""
+    for code, healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
+        one = replace(monitor(f"exec://192.0.2.1{plugin} a b {code}"), dead_codes=(1, 3))
+        assert (await check_once(one, CheckContext(TrustStore()))).healthy is healthy
+
+
+async def test_missing_command_yields_unknown(tmp_path: Path) -> None:
+    result = await exec_check.check(monitor(f"exec://192.0.2.1{tmp_path}/none"))
+    assert result.healthy is None
+    assert "none cannot be started: No such file or directory" in result.message
+
+
+async def test_slow_command_times_out() -> None:
+    one = Monitor.from_url("exec://192.0.2.1/bin/sleep 1000", may_run=True, timeout_s=0.5)
+    assert (await check_once(one, CheckContext(TrustStore()))).message == "timed out after 0.5 s"
+
+
+async def test_concurrent_commands_are_limited(
+    plugin: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    running = most = 0
+
+    async def run(_: Monitor) -> exec_check.CheckResult:
+        nonlocal running, most
+        running += 1
+        most = max(most, running)
+        await trio.lowlevel.checkpoint()
+        running -= 1
+        return exec_check.CheckResult(True, decode_reason("success"))
+
+    monkeypatch.setattr(exec_check, "check", run)
+    many = [monitor(f"exec://192.0.2.1{plugin} {n}") for n in range(3 * exec_check.AT_ONCE_MAX)]
+    assert len(await http_check_paths.check_all(many)) == len(many)
+    assert most == exec_check.AT_ONCE_MAX
+
+
+def test_exec_url_yields_label_id_and_expanded_arguments() -> None:
+    for url in (
+        "exec://192.0.2.1:25/usr/lib/check_x -H {host} -p {port} --url=/a",
+        "exec://[2001:db8::1]/usr/lib/check_x -H {host}",
+    ):
+        one = Endpoint(monitor(url), "192.0.2.9")
+        assert one.label == url
+        assert Endpoint.from_id(one.id).id == one.id
+        assert one.matches_selector(url)
+    assert monitor(url).arguments == ("/usr/lib/check_x", "-H", "2001:db8::1")
+
+
+def test_exec_checks_are_never_sent_or_accepted_over_network() -> None:
+    """Safety rule 4.13."""
+    url = "exec://192.0.2.1/bin/true"
+    with pytest.raises(InvalidValue, match="exec checks are allowed only in the local"):
+        Monitor.from_url(url)
+    announced = read_monitors(b'[{"id":"a","url":"%s"}]' % url.encode(), rich=True)
+    assert not announced.monitors.monitors
+    assert "exec checks are allowed only in the local" in announced.problems[0]
+    assert not read_monitors(b'["%s"]' % url.encode(), rich=False).monitors.monitors
+    told = wire(monitor(url), HTTP)
+    assert b"exec" not in told.rich_body + told.legacy_body
+    assert told.left_out == (url,)

@@ -1,0 +1,302 @@
+"""Checks with ``proxy-protocol`` or ``client-crt``, against a real nginx and a TLS server."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import socket
+import ssl
+import struct
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+import trio
+import trustme
+
+from dnslb.cli.check.endpoints import check_endpoints_once
+from dnslb.config.tables.client_certificate import read_client_certificate
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks import tls
+from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
+from dnslb.sources.prober.checks.web import client_identity
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.receiver.codec import WireMonitors, read_monitors
+from tests.doubles.nginx import free_ports, nginx
+from tests.patience import PATIENCE_S
+from tests.sources.prober import endpoints
+
+PORTS = ("http", "https", "mutual")
+CONFIG = """
+ssl_certificate server.pem; ssl_certificate_key server.pem;
+server {{
+  listen 127.0.0.1:{http} proxy_protocol; listen 127.0.0.1:{https} ssl proxy_protocol;
+  location /moved {{ return 302 https://127.0.0.1:{https}/page; }}
+  location /page {{ return 200 "from [$proxy_protocol_addr]"; }}
+}}
+server {{
+  listen 127.0.0.1:{mutual} ssl; ssl_client_certificate ca.pem; ssl_verify_client on;
+  location / {{ return 200 "hello $ssl_client_s_dn"; }}
+}}
+"""
+
+
+class Site(NamedTuple):
+    directory: Path
+    ports: dict[str, int]
+    ca: trustme.CA
+
+    def monitor(self, protocol, port, path="", *, body="", certificate=None, **fields):
+        ca = SourcedValue("", self.ca.cert_pem.bytes().decode())
+        options = HttpOptions(ca=ca, body=body, client_certificate=certificate)
+        http = None if protocol == "tcp" else options
+        port = self.ports.get(port, port)
+        return Monitor(protocol, "127.0.0.1", port, path, timeout_s=30, http=http, **fields)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory) -> Iterator[Site]:
+    directory, ca = tmp_path_factory.mktemp("nginx"), trustme.CA()
+    ports = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
+    ca.cert_pem.write_to_path(directory / "ca.pem")
+    ca.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(
+        directory / "server.pem"
+    )
+    with nginx(directory, CONFIG.format(**ports)):
+        yield Site(directory, ports, ca)
+
+
+def issue(ca, directory, name="checker", **options):
+    leaf = ca.issue_cert("client.example.org", common_name=name, **options)
+    leaf.cert_chain_pems[0].write_to_path(directory / "client.crt")
+    leaf.private_key_pem.write_to_path(directory / "client.key")
+    return str(directory / "client.crt"), str(directory / "client.key")
+
+
+async def check(monitor, trust=None):
+    return await check_once(monitor, CheckContext(trust or TrustStore()))
+
+
+def as_received_by_agent(monitor):
+    body = WireMonitors(MonitorList((monitor,), (0,))).rich_body
+    return json.loads(body)[0], read_monitors(body, rich=True).monitors.monitors[0]
+
+
+@pytest.mark.parametrize(("version", "address"), [("v1", "127.0.0.1"), ("v2", "")])
+@pytest.mark.parametrize(
+    ("protocol", "path"), [("http", "/page"), ("https", "/page"), ("http", "/moved")]
+)
+async def test_every_http_connection_begins_with_the_header(site, protocol, path, version, address):
+    monitor = site.monitor(protocol, protocol, path, body=f"from [{address}]")
+    assert (await check(monitor)).healthy is False
+    assert (await check(replace(monitor, proxy_protocol=version))).healthy
+
+
+async def test_tls_and_scripted_checks_send_the_header(site):
+    script = {"send": "GET /page HTTP/1.0\r\n\r\n", "expect_text": "200 OK"}
+    for monitor in site.monitor("tls", "https"), site.monitor("tcp", "http", **script):
+        assert (await check(monitor)).healthy is False
+        assert (await check(replace(monitor, proxy_protocol="v2"))).healthy
+
+
+@pytest.mark.parametrize("service", [None, "redis", "mysql", "smtp"])
+async def test_tcp_and_service_checks_send_the_header_first(service):
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    port = listener.socket.getsockname()[1]
+    monitor = Monitor("tcp", "127.0.0.1", port, timeout_s=30, service=service, proxy_protocol="v1")
+    async with listener, trio.open_nursery() as nursery:
+        nursery.start_soon(check, monitor)
+        async with await listener.accept() as stream:
+            own_port = stream.socket.getpeername()[1]
+            header = f"PROXY TCP4 127.0.0.1 127.0.0.1 {own_port} {port}\r\n".encode()
+            assert (await stream.receive_some()).startswith(header)
+
+
+@pytest.mark.parametrize("protocol", ["tcp", "http"])
+def test_checks_with_a_header_avoid_the_fast_paths_which_send_none(protocol):
+    assert check_type_of(Monitor(protocol, "192.0.2.1", 80, proxy_protocol="v2")).runner == "task"
+
+
+def test_every_auto_detected_check_keeps_the_header():
+    server = template_endpoint("www.example.org", "192.0.2.1", proxy_protocol="v2")
+    checks = endpoints_of(server, AutoCheck("https", 443), "/up")
+    assert [one.monitor.proxy_protocol for one in checks] == ["v2"] * 3
+
+
+async def test_renewed_client_certificate_is_used_without_a_restart(site, tmp_path):
+    trust, certificate = TrustStore(), issue(site.ca, tmp_path, "first")
+    first, second = (
+        site.monitor("https", "mutual", "/", body=f"CN={name}", certificate=certificate)
+        for name in ("first", "second")
+    )
+    assert (await check(first, trust)).healthy
+    issue(site.ca, tmp_path, "second")
+    with trio.fail_after(PATIENCE_S):
+        while not (await check(second, trust)).healthy:
+            pass  # The files are reloaded in the background.
+
+
+@pytest.mark.parametrize("problem", ["expired", "other CA"])
+async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, problem):
+    if problem == "expired":
+        certificate = issue(site.ca, tmp_path, not_after=datetime(2020, 1, 1, tzinfo=UTC))
+    else:
+        certificate = issue(trustme.CA(), tmp_path)
+    # nginx rejects a certificate with an error page, and other servers with a TLS alert.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(site.directory / "server.pem")
+    context.verify_mode = ssl.CERT_REQUIRED
+    site.ca.configure_trust(context)
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+
+    def reject_one_client():
+        with listener.socket.dup() as copy, socket.socket(fileno=copy.detach()) as server:
+            server.settimeout(PATIENCE_S)
+            plain, _ = server.accept()
+        with (
+            plain,
+            context.wrap_socket(
+                plain.dup(), server_side=True, do_handshake_on_connect=False
+            ) as tls,
+        ):
+            with pytest.raises(ssl.SSLCertVerificationError):
+                tls.do_handshake()
+            with contextlib.suppress(ConnectionResetError):
+                while plain.recv(4096):
+                    pass
+
+    async with listener, trio.open_nursery() as nursery:
+        nursery.start_soon(trio.to_thread.run_sync, reject_one_client)
+        for port in ("mutual", listener.socket.getsockname()[1]):
+            result = await check(site.monitor("https", port, "/", certificate=certificate))
+            assert result.healthy is None
+            assert "rejects the check's client certificate" in result.message
+
+
+@pytest.mark.parametrize("protocol", ["https", "tls"])
+async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
+    site, tmp_path, protocol, monkeypatch
+):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(site.directory / "server.pem")
+    trust, certificate, responses = TrustStore(), issue(site.ca, tmp_path), [b""]
+
+    async def serve(stream):
+        await stream.receive_some()
+        await stream.send_all(responses[0])
+
+    async def healthy(port):
+        script = {"send": "GET\r\n"} if protocol == "tls" else {}
+        monitor = site.monitor(protocol, port, certificate=certificate, **script)
+        return (await check(monitor, trust)).healthy
+
+    async with endpoints.serving(serve, context) as port:
+        assert await healthy(port) is None
+        responses[0] = b"HTTP/1.1 200 OK\r\n\r\n"
+        assert await healthy(port) is True
+        responses[0] = b""
+        assert await healthy(port) is False
+        monkeypatch.setattr(client_identity, "wall_s", lambda: 1e12)  # the certificate has expired
+        assert await healthy(port) is None
+    async with endpoints.serving(endpoints.hang_up) as port:  # before it sees the certificate
+        assert await healthy(port) is False
+    with endpoints.refusing() as port:
+        assert await healthy(port) is False
+
+
+async def test_alert_is_read_although_the_server_has_reset_the_connection(site, tmp_path):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(site.directory / "server.pem")
+    context.verify_mode = ssl.CERT_REQUIRED
+    is_reset = trio.Event()
+
+    def reject_one_client():
+        plain, _ = server.accept()
+        plain.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        with pytest.raises(ssl.SSLCertVerificationError):
+            context.wrap_socket(plain, server_side=True)
+        trio.from_thread.run_sync(is_reset.set)
+
+    async def exchange(connection):
+        await is_reset.wait()
+        await connection.send(b"PING")
+        return await connection.read(1)
+
+    with socket.create_server(("127.0.0.1", 0)) as server, trio.fail_after(PATIENCE_S):
+        server.settimeout(PATIENCE_S)
+        monitor = site.monitor("tls", server.getsockname()[1], certificate=issue(site.ca, tmp_path))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.to_thread.run_sync, reject_one_client)
+            result = await tls.run(monitor, TrustStore(), None, exchange)
+    assert result.healthy is None
+    assert "the server rejects the check's client certificate" in result.message
+
+
+@pytest.mark.parametrize(("days", "warnings"), [(3, 1), (30, 0), (30 * 365, 0)])
+async def test_dnslb_check_warns_before_the_client_certificate_expires(
+    site, tmp_path, days, warnings
+):
+    ends = datetime.now(UTC) + timedelta(days)
+    certificate = issue(site.ca, tmp_path, not_after=ends)
+    monitor = site.monitor("https", "mutual", "/", certificate=certificate)
+    lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
+    notices = (await check_endpoints_once([lb])).notices
+    text = f"{certificate[0]} has the expiry date {ends:%Y-%m-%d %H:%M}Z"
+    assert [text in one.sentence for one in notices] == [True] * warnings
+
+
+async def test_agent_gets_no_paths_and_presents_its_own_certificate(site, tmp_path):
+    monitor = site.monitor(
+        "https", "mutual", "/", body="CN=agent", certificate=("/secret/a.crt", "/secret/a.key")
+    )
+    entry, received = as_received_by_agent(monitor)
+    assert "/secret" not in json.dumps(entry)
+    assert received.client_certificate == AGENT_CERTIFICATE
+    without = await check(received)
+    assert without.healthy is None
+    assert "--client-crt" in without.message
+    trust = TrustStore(agent_certificate=issue(site.ca, tmp_path, "agent"))
+    assert (await check(received, trust)).healthy
+
+
+async def test_missing_certificate_file_gives_no_vote(site, tmp_path):
+    gone = str(tmp_path / "gone.pem")
+    result = await check(site.monitor("https", "mutual", "/", certificate=(gone, gone)))
+    assert result.healthy is None
+    assert gone in result.message
+
+
+def test_older_agents_find_no_url_for_these_checks(site):
+    for monitor in (
+        site.monitor("tcp", "http", proxy_protocol="v2"),
+        site.monitor("https", "https", proxy_protocol="v1"),
+        site.monitor("https", "mutual", certificate=AGENT_CERTIFICATE),
+    ):
+        entry, received = as_received_by_agent(monitor)
+        assert not entry.keys() & {"url", "check"}
+        assert not monitor.is_go_compatible
+        assert received == monitor
+
+
+def test_unusable_certificate_files_are_refused_with_the_cause(tmp_path):
+    (tmp_path / "other").mkdir()
+    crt, key = map(Path, issue(trustme.CA(), tmp_path))
+    _, other_key = map(Path, issue(trustme.CA(), tmp_path / "other"))
+    assert read_client_certificate(crt, key) == (str(crt), str(key))
+    for files, cause in (
+        ((None, key), "client-key is set without client-crt"),
+        ((crt, None), "contains no PEM private key; set client-key"),
+        ((key, crt), "contains no PEM certificate"),
+        ((crt, tmp_path / "gone"), "cannot read .*no such file"),
+        ((crt, other_key), "does not belong to the certificate"),
+    ):
+        with pytest.raises(InvalidValue, match=cause):
+            read_client_certificate(*files)

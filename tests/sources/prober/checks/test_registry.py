@@ -1,0 +1,56 @@
+"""A check type's entry in the registry alone decides how its endpoints are checked."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+import trio
+
+from dnslb.cli.check import endpoints as endpoint_trial
+from dnslb.compat.reasons import decode_reason
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.check_runner import CheckRunner
+from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.result import CheckResult
+from tests.sources.prober import endpoints, http_check_paths
+
+FAILURE = CheckResult(False, decode_reason("SERVFAIL"))
+
+
+@pytest.fixture
+def checked(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
+    """Register a check under the name ``tcp`` that fails; return the monitors that it gets."""
+    monitors = []
+
+    async def run(monitor: Monitor, _: CheckContext) -> CheckResult:
+        monitors.append(monitor)
+        return FAILURE
+
+    monkeypatch.setitem(CHECK_TYPES, "tcp", replace(CHECK_TYPES["tcp"], run=run, runner="task"))
+    return monitors
+
+
+async def test_prober_runs_the_registered_check(checked: list[Monitor]) -> None:
+    async with endpoints.serving(endpoints.hang) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port)
+        assert await http_check_paths.check_without_task(monitor) == FAILURE
+    assert checked == [monitor]
+
+
+async def test_dnslb_check_runs_the_registered_check(checked: list[Monitor]) -> None:
+    async with endpoints.serving(endpoints.hang) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port)
+        lb = LoadBalancer("ns.example.org", (Endpoint(monitor, monitor.host),))
+        trial = await endpoint_trial.check_endpoints_once([lb])
+    assert [failure.sentence for failure in trial.failed] == [FAILURE.message]
+    assert checked == [monitor]
+
+
+async def test_type_without_a_diagnosis_gets_no_http_diagnosis() -> None:
+    async with endpoints.serving(endpoints.hang) as port, trio.open_nursery() as nursery:
+        with CheckRunner[str](nursery, TrustStore(), lambda: None) as checker:
+            monitor = Monitor("tcp", "127.0.0.1", port)
+            assert await checker.explain(monitor, (), FAILURE.reason, has_lived=True) == ""

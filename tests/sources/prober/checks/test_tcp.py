@@ -1,0 +1,135 @@
+"""The tcp check on real sockets."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import resource
+import socket
+import struct
+from collections.abc import Iterator
+
+import pytest
+import trio
+
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks import tcp
+from dnslb.sources.prober.result import CheckFailed
+from tests.reasons import outcome
+from tests.sources.prober import endpoints
+
+LOOPBACK = "127.0.0.1"
+
+
+@contextlib.contextmanager
+def no_descriptor_left() -> Iterator[None]:
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    lowest_free = os.open(os.devnull, os.O_RDONLY)
+    os.close(lowest_free)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (lowest_free, hard))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+async def test_a_listener_is_healthy() -> None:
+    async with endpoints.serving(endpoints.hang) as port:
+        assert outcome(await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))) == (True, "success")
+
+
+async def test_a_closed_port_is_refused() -> None:
+    with endpoints.refusing() as port:
+        result = await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))
+    assert outcome(result) == (False, "connection refused")
+
+
+async def test_ipv6_listener_is_healthy() -> None:
+    with socket.socket(socket.AF_INET6) as listener:
+        try:
+            listener.bind(("::1", 0))
+        except OSError:
+            # Without IPv6 the check says so, and that it is ours.
+            assert (await tcp.check_tcp(Monitor("tcp", "::1", 80))).healthy is None
+            return
+        listener.listen()
+        monitor = Monitor("tcp", "::1", listener.getsockname()[1])
+        assert (await tcp.check_tcp(monitor)).healthy
+
+
+async def test_connection_is_closed_gracefully_without_reset() -> None:
+    """Many servers log a reset as an error."""
+    with socket.socket() as listener:
+        listener.bind((LOOPBACK, 0))
+        listener.listen()
+        await tcp.check_tcp(Monitor("tcp", LOOPBACK, listener.getsockname()[1]))
+        accepted, _ = listener.accept()
+        with accepted:
+            assert accepted.recv(1) == b""
+
+
+@pytest.mark.parametrize("leaves_port", [True, False])
+def test_checks_at_high_volume_leave_no_port_in_time_wait(leaves_port: bool) -> None:
+    with socket.socket() as listener, socket.socket() as sock, socket.socket() as successor:
+        listener.bind((LOOPBACK, 0))
+        listener.listen()
+        sock.bind((LOOPBACK, 0))  # connect() may choose a port that other connections have, too
+        sock.connect(listener.getsockname())
+        own = sock.getsockname()
+        accepted, _ = listener.accept()
+        tcp.close_gracefully(sock, leaves_port=leaves_port)
+        assert accepted.recv(1) == b""
+        accepted.close()
+        with pytest.raises(OSError, match="in use") if leaves_port else contextlib.nullcontext():
+            successor.bind(own)
+
+
+async def test_a_cancelled_check_closes_its_socket() -> None:
+    before = set(os.listdir("/proc/self/fd"))
+    with endpoints.silent() as port:
+        held = set(os.listdir("/proc/self/fd"))
+        with trio.move_on_after(0.01) as scope:
+            await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))
+        assert scope.cancelled_caught
+        assert set(os.listdir("/proc/self/fd")) == held
+    assert set(os.listdir("/proc/self/fd")) == before
+
+
+async def test_file_descriptor_exhaustion_yields_unknown() -> None:
+    with no_descriptor_left():
+        result = await tcp.check_tcp(Monitor("tcp", LOOPBACK, 80))
+    assert outcome(result) == (None, "not checked: this process has too many open files")
+
+
+async def test_local_routing_error_yields_unknown() -> None:
+    # No TCP goes to the broadcast address: connect(2) says so before anything is sent.
+    result = await tcp.check_tcp(Monitor("tcp", "255.255.255.255", 80))
+    assert result.healthy is None
+
+
+def test_self_connected_socket_counts_as_refused() -> None:
+    with socket.socket() as sock:
+        sock.bind((LOOPBACK, 0))
+        port = sock.getsockname()[1]
+        sock.connect((LOOPBACK, port))
+        assert outcome(tcp.finish(sock, port)) == (False, "connection refused")
+
+
+def test_connection_reset_after_accept_counts_as_success() -> None:
+    with socket.socket() as listener:
+        listener.bind((LOOPBACK, 0))
+        listener.listen()
+        port = listener.getsockname()[1]
+        with tcp.begin(LOOPBACK, port) as sock:
+            accepted, _ = listener.accept()
+            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            accepted.close()
+            assert outcome(tcp.finish(sock, port)) == (True, "success")
+
+
+def test_immediate_connection_refusal_means_down(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket.socket, "connect_ex", lambda *_: errno.ECONNREFUSED)
+    with pytest.raises(CheckFailed) as caught:
+        tcp.begin(LOOPBACK, 80)
+    assert outcome(caught.value.result) == (False, "connection refused")

@@ -1,0 +1,664 @@
+"""Connections that stay open between checks: real servers that die, close, tire or serve one only.
+
+The intervals are so long that only the end of a held connection can explain a check in time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+import select
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator
+from pathlib import Path
+from unittest import mock
+
+import pytest
+import trio
+import trustme
+
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
+from dnslb.net.tls import TlsFiles
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober import graceful_close, idle_connections
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.idle_connections import (
+    CLOSINGS_MAX,
+    DROPPED_MAX,
+    PATIENCE_S,
+    REST_S,
+    SPARE,
+    TRIAL_S,
+    IdleConnections,
+)
+from dnslb.sources.prober.prober import Prober
+from tests.patience import PATIENCE_S as TEST_S
+from tests.sources.prober import endpoints
+
+NEVER_S = 3600.0
+SERVER = """
+import http.server, sys
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("Content-Length", "2")
+        self.end_headers()
+        self.wfile.write(b"ok")
+
+    def log_message(self, *arguments):
+        pass
+
+server = getattr(http.server, sys.argv[1])(("127.0.0.1", 0), Handler)
+print(server.server_port, flush=True)
+server.serve_forever()
+"""
+
+
+@contextlib.contextmanager
+def process(kind: str) -> Iterator[tuple[subprocess.Popen[str], int]]:
+    """A web server in a process of its own, and its port."""
+    command = [sys.executable, "-S", "-c", SERVER, kind]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
+        assert server.stdout is not None
+        try:
+            yield server, int(server.stdout.readline())
+        finally:
+            server.kill()
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    with trio.fail_after(TEST_S):
+        while not condition():  # noqa: ASYNC110 - counters and processes have no event
+            await trio.sleep(0.01)
+
+
+class Watching:
+    """A prober at work on real sockets, and what it tells."""
+
+    def __init__(self, prober: Prober) -> None:
+        self.prober = prober
+        self.votes: list[bytes] = []
+        self.told = trio.Event()
+
+    async def deliver(self, report: Report) -> None:
+        await trio.lowlevel.checkpoint()
+        self.votes.append(report.votes)
+        self.told.set()
+        self.told = trio.Event()
+
+    async def wait_votes(self, *votes: int) -> None:
+        with trio.fail_after(TEST_S):
+            while not self.votes or self.votes[-1] != bytes(votes):
+                await self.told.wait()
+
+    async def wait_held(self, count: int) -> None:
+        await until(lambda: self.prober.counts.held == count)
+
+
+@contextlib.asynccontextmanager
+async def watching(
+    *monitors: Monitor, trust: TrustStore | None = None, patience_s: float = TEST_S
+) -> AsyncIterator[Watching]:
+    """``patience_s``: long, since these servers are slow when the machine is busy."""
+    it = Watching(Prober("fra-1", trust=trust))
+    with mock.patch.multiple(idle_connections, PATIENCE_S=patience_s, TRIAL_S=patience_s):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(it.prober.run, it.deliver, Watchable(MonitorList(monitors)))
+            yield it
+            nursery.cancel_scope.cancel()
+
+
+def http(port: int, **options: object) -> Monitor:
+    options = {"interval_s": NEVER_S, "timeout_s": 60.0, **options}
+    return Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
+
+
+async def test_server_process_exit_is_detected_immediately() -> None:
+    with process("ThreadingHTTPServer") as (server, port):
+        names = [http(port, host_header=f"{n}.example.org") for n in range(5)]
+        async with watching(*names, Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S)) as it:
+            await it.wait_votes(*[UP] * 6)
+            await it.wait_held(1)
+            server.send_signal(signal.SIGKILL)
+            await it.wait_votes(*[DOWN] * 6)
+            assert it.prober.counts.held == 0
+
+
+async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
+    with process("ThreadingHTTPServer") as (server, port):
+        monitor = Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S, hold=True)
+        async with watching(monitor) as it:
+            await it.wait_votes(UP)
+            await it.wait_held(1)
+            server.send_signal(signal.SIGKILL)
+            await it.wait_votes(DOWN)
+
+
+async def test_no_connection_is_kept_to_single_threaded_server() -> None:
+    """It answers nobody while a connection is held."""
+    with process("HTTPServer") as (_, port):
+        monitors = [http(port, fall=1, path=path) for path in ("/one", "/other")]
+        async with watching(*monitors, patience_s=PATIENCE_S) as it:
+            await it.wait_votes(UP, UP)
+            await it.wait_held(0)
+            with trio.fail_after(TEST_S):
+                stream = await trio.open_tcp_stream("127.0.0.1", port)
+                async with stream:
+                    await stream.send_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+                    assert await stream.receive_some(100)
+            assert DOWN not in b"".join(it.votes)
+
+
+class Server:
+    """Answers each request; ``closes``: and then closes the connection."""
+
+    def __init__(self, answer: bytes, *, closes: bool = False) -> None:
+        self.answer = answer
+        self.closes = closes
+        self.asked: list[bytes] = []
+        self.open: dict[int, trio.abc.Stream] = {}
+
+    async def serve(self, stream: trio.abc.Stream) -> None:
+        request = b""
+        while not request.endswith(b"\r\n\r\n"):
+            if not (data := await stream.receive_some(4096)):
+                return
+            request += bytes(data)
+        self.asked.append(request)
+        number = len(self.asked)
+        await stream.send_all(self.answer)
+        if not self.closes and b"Connection: close" not in request:
+            self.open[number] = stream
+            try:
+                await stream.receive_some(1)
+            finally:
+                del self.open[number]
+
+    async def wait_asked(self, count: int) -> None:
+        await until(lambda: len(self.asked) >= count)
+
+
+OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+
+
+async def test_graceful_restart_triggers_recheck_but_no_down_vote() -> None:
+    server = Server(OK)
+    # With `fall=1`, no other check begins beside one that a busy machine makes slow.
+    async with endpoints.serving(server.serve) as port, watching(http(port, fall=1)) as it:
+        await it.wait_votes(UP)
+        # The second check finds out whether others are served meanwhile, and replaces the first.
+        await until(lambda: len(server.asked) == 2 and [*server.open] == [2])
+        await server.open[2].aclose()
+        await server.wait_asked(3)
+        await it.wait_held(1)
+        assert set(it.votes) <= {b"\0", bytes([UP])}
+
+
+async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> None:
+    """Safety rule 4.11. How many checks are made at once is limited by the schedule."""
+    server = Server(OK)
+    async with contextlib.AsyncExitStack() as stack:
+        ports = [
+            await stack.enter_async_context(endpoints.serving(server.serve)) for _ in range(50)
+        ]
+        # With `fall=1`, no second check begins beside one that a busy machine makes slow.
+        monitors = [http(port, fall=1) for port in ports]
+        it = await stack.enter_async_context(watching(*monitors))
+        await until(lambda: it.prober.counts.good == 100 and len(server.open) == 50)
+        for stream in [*server.open.values()]:
+            await trio.aclose_forcefully(stream)
+        await until(lambda: it.prober.counts.good == 150)
+        await it.wait_held(50)
+        assert len(server.asked) == 150
+        assert DOWN not in b"".join(it.votes)
+
+
+class SmallServer(Server):
+    """Hangs up on more clients than it has ``places`` for, as Node does (server.maxConnections)."""
+
+    def __init__(self, places: int) -> None:
+        super().__init__(OK)
+        self.places = places
+        self.clients = self.refused = 0
+
+    async def serve(self, stream: trio.abc.Stream) -> None:
+        self.clients += 1
+        try:
+            if self.clients <= self.places:
+                await super().serve(stream)
+            else:
+                self.refused += 1
+        finally:
+            self.clients -= 1
+
+
+@pytest.mark.parametrize("protocol", ["http", "https"])
+async def test_connection_is_not_kept_if_it_takes_last_server_slot(
+    protocol: str, tmp_path: Path
+) -> None:
+    server = SmallServer(1)
+    context, trust = certified(tmp_path)
+    async with endpoints.serving(server.serve, context if protocol == "https" else None) as port:
+        monitor = Monitor(protocol, "127.0.0.1", port, interval_s=0.1, timeout_s=60.0, fall=1)
+        async with watching(monitor, trust=trust) as it:
+            await until(lambda: server.refused > 0)
+            # The first, the one that is made again, and one that came after all that was refused.
+            await server.wait_asked(3)
+            refused = server.refused
+            await server.wait_asked(5)
+            await until(lambda: not server.clients)
+            assert (server.refused, it.prober.counts.held) == (refused, 0)
+            assert DOWN not in b"".join(it.votes)
+
+
+@pytest.mark.parametrize(("places", "is_held"), [(SPARE + 1, False), (SPARE + 2, True)])
+async def test_connection_is_kept_only_if_server_has_spare_slots(
+    places: int, is_held: bool
+) -> None:
+    server = SmallServer(places)
+    async with endpoints.serving(server.serve) as port, watching(http(port)) as it:
+        await server.wait_asked(2)
+        await until(lambda: server.clients == is_held)
+        assert it.prober.counts.held == is_held
+        assert set(it.votes) <= {b"\0", bytes([UP])}
+
+
+async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None:
+    """It takes no more connections, and ends when its clients have gone."""
+    server, accepting = Server(OK), trio.CancelScope()
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+
+    async def accept(clients: trio.Nursery) -> None:
+        with accepting:
+            await trio.serve_listeners(server.serve, [listener], handler_nursery=clients)
+
+    async with trio.open_nursery() as clients:
+        clients.start_soon(accept, clients)
+        monitor = http(listener.socket.getsockname()[1], interval_s=0.1)
+        async with watching(monitor) as it:
+            await it.wait_votes(UP)
+            await it.wait_held(1)
+            accepting.cancel()
+            await it.wait_votes(DOWN)
+            await until(lambda: not server.open)
+
+
+async def test_a_server_that_closes_idle_connections_is_recognised() -> None:
+    server = Server(OK, closes=True)
+    serving = endpoints.serving(server.serve)
+    async with serving as port, watching(http(port, interval_s=0.1)) as it:
+        await until(lambda: bool(server.asked) and b"Connection: close" in server.asked[-1])
+        assert DOWN not in b"".join(it.votes)
+    kept = [request for request in server.asked if b"Connection: keep-alive" in request]
+    assert len(kept) <= CLOSINGS_MAX + 1
+
+
+@pytest.mark.parametrize("protocol", ["http", "https"])
+async def test_server_can_finish_response_after_check_is_decided(
+    protocol: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It would log an error for each check."""
+    monkeypatch.setattr(graceful_close, "PATIENCE_S", TEST_S)
+    wrote = trio.Event()
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        await stream.receive_some(4096)
+        await stream.send_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n")
+        await until(lambda: it.votes[-1:] == [bytes([UP])])
+        for _ in range(10):
+            await stream.send_all(b"x" * 1000)
+            await trio.sleep(0.001)
+        wrote.set()
+
+    context, trust = certified(tmp_path)
+    async with endpoints.serving(serve, context if protocol == "https" else None) as port:
+        monitor = Monitor(protocol, "127.0.0.1", port, interval_s=NEVER_S, hold=False)
+        async with watching(monitor, trust=trust) as it:
+            with trio.fail_after(TEST_S):
+                await wrote.wait()
+
+
+def certified(directory: Path) -> tuple[ssl.SSLContext, TrustStore]:
+    """A server's context, and the trust in it."""
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(directory / "ca.pem")
+    context = endpoints.shown(authority.issue_cert("127.0.0.1"))
+    return context, TrustStore(TlsFiles(ca=directory / "ca.pem"))
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_held"),
+    [
+        (OK, True),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", True),
+        (b"HTTP/1.1 204 None\r\n\r\n", True),
+        (b"HTTP/1.0 200 OK\r\nConnection: Keep-Alive\r\nContent-Length: 2\r\n\r\nok", True),
+        (b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok", False),
+        (b"HTTP/1.1 200 OK\r\nConnection: x, close\r\nContent-Length: 2\r\n\r\nok", False),
+        (b"HTTP/1.1 200 OK\r\n\r\nuntil the end", False),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\n", False),
+        (b"HTTP/1.1 200 OK\r\n", True),
+        (b"HTTP/1.1 200 OK\r\nConnection: close\r\n", False),
+    ],
+)
+async def test_response_determines_whether_connection_is_kept(answer: bytes, is_held: bool) -> None:
+    server = Server(answer)
+    async with endpoints.serving(server.serve) as port, watching(http(port)) as it:
+        await it.wait_votes(UP)
+        if is_held:
+            await it.wait_held(1)
+        else:
+            await until(lambda: not server.open)
+            assert (it.prober.counts.held, len(server.asked)) == (0, 1)
+
+
+async def test_https_connection_is_kept_open(tmp_path: Path) -> None:
+    context, trust = certified(tmp_path)
+    server = Server(OK)
+    async with endpoints.serving(server.serve, context) as port:
+        monitor = Monitor("https", "127.0.0.1", port, interval_s=NEVER_S)
+        async with watching(monitor, trust=trust) as it:
+            await it.wait_votes(UP)
+            await server.wait_asked(2)
+            await it.wait_held(1)
+            assert it.votes[-1] == bytes([UP])
+
+
+# ------------------------------------------------------------------------- alone, on a fake clock
+
+
+class Bench:
+    """Held connections to endpoints that are ends of socket pairs."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, count_max: int = 100) -> None:
+        self.now = 0.0
+        for module in (idle_connections, graceful_close):
+            monkeypatch.setattr(module, "mono_s", lambda: self.now)
+        monkeypatch.setattr(graceful_close, "PORTS_RATE", math.inf)  # these sockets have no ports
+        monkeypatch.setattr(idle_connections, "SPARE", 0)
+        self.epoll = select.epoll()
+        self.held = IdleConnections[str](self.epoll, count_max)
+        self.theirs: list[socket.socket] = []
+
+    def check(self, monitor: Monitor, key: str = "a", healthy: bool = True) -> socket.socket | None:
+        """A check that asks and ends at once: the server's end, if the connection is held."""
+        visit = self.held.begin(key, monitor, monitor.port)
+        theirs = None
+        if visit.keeps and healthy:
+            ours, theirs = socket.socketpair()
+            self.theirs.append(theirs)
+            ours.setblocking(False)
+            self.held.keep(visit, key, ours)
+        self.held.end(visit, healthy)
+        return theirs
+
+    def run(self, seconds: float) -> None:
+        """Time goes by, and the event loop runs."""
+        for _ in range(10):
+            self.now += seconds / 10
+            self.held.close_blocking_connections()
+
+    def look(self) -> list[str]:
+        found = [self.held.handle_readable(fd) for fd, _ in self.epoll.poll(0)]
+        return [key for key in found if key is not None]
+
+    def close(self) -> None:
+        self.held.close()
+        self.epoll.close()
+        for sock in self.theirs:
+            sock.close()
+
+
+@pytest.fixture
+def bench(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bench]:
+    with contextlib.closing(Bench(monkeypatch)) as it:
+        yield it
+
+
+def test_the_next_check_replaces_the_connection(bench: Bench) -> None:
+    first = bench.check(http(80))
+    bench.now = 1.0
+    second = bench.check(http(80))
+    assert first is not None
+    assert second is not None
+    assert first.recv(1) == b""
+    assert len(bench.held) == 1
+    assert bench.look() == []
+    second.close()
+    assert bench.look() == ["a"]
+    assert len(bench.held) == 0
+
+
+def test_checks_of_same_address_and_port_share_one_idle_connection(bench: Bench) -> None:
+    monitor = http(80, interval_s=1.0)
+    assert bench.check(monitor, "a")
+    assert bench.check(monitor, "b") is None
+    bench.now = 0.9
+    assert bench.check(monitor, "b") is None
+    bench.now = 1.1  # "a" is not checked any more
+    assert bench.check(monitor, "b")
+    assert len(bench.held) == 1
+    assert bench.check(http(81), "c")
+    bench.held.retain({("127.0.0.1", 81)}, lambda key: True)
+    assert len(bench.held) == 1
+
+
+def test_reload_closes_idle_connection_of_changed_check(bench: Bench) -> None:
+    """Its end would tell nobody; and `hold` may be off now."""
+    changed, same = bench.check(http(80), "old"), bench.check(http(81), "same")
+    assert changed is not None
+    assert same is not None
+    bench.held.retain({("127.0.0.1", 80), ("127.0.0.1", 81)}, lambda key: key != "old")
+    assert changed.recv(1) == b""
+    assert len(bench.held) == 1
+    assert bench.check(http(80), "new")
+
+
+def test_number_of_idle_connections_is_limited(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    with contextlib.closing(Bench(monkeypatch, count_max=3)) as bench:
+        held_ports = [port for port in range(1, 10) if bench.check(http(port))]
+        assert held_ports == [1, 2, 3]
+        assert [record.args for record in caplog.records] == [(3,)]
+        assert bench.check(http(2))
+
+
+def test_backoff_grows_while_healthy_server_closes_idle_connections(bench: Bench) -> None:
+    tried = []
+    while bench.now < 50_000:
+        if theirs := bench.check(http(80)):
+            tried.append(bench.now)
+            theirs.close()
+            assert bench.look() == ["a"]
+        bench.now += 10
+    gaps = [after - before for before, after in itertools.pairwise(tried)]
+    assert gaps[:4] == [10, REST_S, 2 * REST_S, 4 * REST_S]
+    assert len(tried) < 15
+
+
+def test_connection_is_kept_again_after_server_recovers(bench: Bench) -> None:
+    for _ in range(10):
+        theirs = bench.check(http(80))
+        assert theirs is not None
+        theirs.close()
+        assert bench.look() == ["a"]
+        bench.check(http(80), healthy=False)
+        bench.now += 1
+
+
+def test_data_on_idle_connection_is_discarded_up_to_a_limit(bench: Bench) -> None:
+    theirs = bench.check(http(80))
+    assert theirs is not None
+    theirs.setblocking(False)
+    theirs.sendall(b"x" * 10_000)
+    assert bench.look() == []
+    assert bench.look() == []
+    assert len(bench.held) == 1
+    sent = 0
+    with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+        while sent <= 2 * DROPPED_MAX:
+            sent += theirs.send(b"x" * 10_000)
+            assert bench.look() == []
+    assert len(bench.held) == 0
+    assert sent <= DROPPED_MAX + 10_000
+
+
+def test_idle_connection_is_closed_to_unblock_waiting_check(bench: Bench) -> None:
+    monitor = http(80)
+    theirs = bench.check(monitor)
+    assert theirs is not None
+    visit = bench.held.begin("b", monitor, 80)
+    bench.run(TRIAL_S / 2)
+    assert len(bench.held) == 1
+    bench.run(TRIAL_S)
+    assert len(bench.held) == 0
+    bench.held.end(visit, True)
+    bench.now += 1
+    assert bench.check(monitor) is None
+    bench.now += REST_S
+    assert bench.check(monitor)
+
+
+def test_connection_is_kept_to_occasionally_slow_server(bench: Bench) -> None:
+    """Several monitors ask it, and it has answered others while a connection was held."""
+    monitor, held_s = http(80, interval_s=1.0), 0
+    for second in range(1000):
+        bench.now = float(second)
+        if second % 50 == 49:
+            visits = [bench.held.begin("a", monitor, 80) for _ in range(3)]
+            bench.run(2 * PATIENCE_S)
+            for visit in visits:
+                bench.held.end(visit, True)
+        else:
+            bench.check(monitor)
+        held_s += len(bench.held)
+    assert held_s > 900
+
+
+def test_no_connection_is_kept_to_server_with_all_slots_busy(bench: Bench) -> None:
+    """It has several, but all are taken now."""
+    monitor = http(80, interval_s=1.0)
+    for second in range(10):
+        bench.now = float(second)
+        bench.check(monitor)
+    while bench.now < 20:
+        visit = bench.held.begin("a", monitor, 80)
+        bench.run(2 * PATIENCE_S)
+        bench.held.end(visit, True)
+        bench.now += 0.5
+        bench.check(monitor)
+        bench.now += 1
+    assert len(bench.held) == 0
+
+
+def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(bench: Bench) -> None:
+    monitor = http(80)
+    assert bench.check(monitor)
+    visits = [bench.held.begin(key, monitor, 80) for key in "ab"]
+    bench.run(2 * PATIENCE_S)
+    assert len(bench.held) == 0
+    for visit in visits:
+        bench.held.end(visit, True)
+    bench.now += REST_S
+    visit = bench.held.begin("a", monitor, 80)
+    ours, theirs = socket.socketpair()
+    bench.theirs.append(theirs)
+    assert bench.held.keep(visit, "a", ours)  # It is asked again at once.
+
+
+def test_failure_counts_only_if_no_idle_connection_was_open(bench: Bench) -> None:
+    monitor = http(80)
+    theirs = bench.check(monitor)
+    assert theirs is not None
+    others = bench.held.begin("b", http(80, path="/b"), 80)
+    assert bench.held.end(bench.held.begin("a", monitor, 80), healthy=False)
+    assert theirs.recv(1) == b""
+    assert bench.held.end(others, healthy=False), "it began beside the same connection"
+    assert bench.check(http(80, path="/c")) is None, "the repeated check must be alone"
+    assert not bench.held.end(bench.held.begin("a", monitor, 80), healthy=False)
+
+
+def test_refusal_caused_by_idle_connection_suspends_keeping_one(bench: Bench) -> None:
+    monitor = http(80)
+    for _ in range(20):
+        assert bench.check(monitor)
+        bench.now += 1
+    assert bench.held.end(bench.held.begin("a", monitor, 80), healthy=False)
+    assert bench.check(monitor) is None
+    bench.now += 3500
+    assert bench.check(monitor) is None
+    bench.now += 500
+    assert bench.check(monitor)
+
+
+def test_always_failing_monitor_does_not_close_shared_idle_connection(bench: Bench) -> None:
+    monitor, failing = http(80), http(80, path="/404")
+    bench.check(failing, "b", healthy=False)
+    assert bench.check(monitor)
+    for _ in range(10):
+        bench.now += 1
+        assert not bench.held.end(bench.held.begin("b", failing, 80), healthy=False)
+        assert len(bench.held) == 1
+
+
+def test_backoff_grows_when_second_check_is_cancelled(bench: Bench) -> None:
+    """It began while the first one waited, whose answer decides for both."""
+    monitor, tried = http(80), []
+    while bench.now < 50_000:
+        if bench.check(monitor):
+            tried.append(bench.now)
+            first, second = (bench.held.begin("a", monitor, 80) for _ in range(2))
+            bench.run(2 * PATIENCE_S)
+            bench.held.end(first, True)
+            bench.held.end(second, None)
+        bench.now += 10
+    assert 5 < len(tried) < 15
+
+
+def test_local_stall_does_not_close_idle_connection(bench: Bench) -> None:
+    monitor = http(80)
+    assert bench.check(monitor)
+    bench.held.close_blocking_connections()
+    visit = bench.held.begin("a", monitor, 80)
+    bench.now += 3 * PATIENCE_S
+    bench.held.close_blocking_connections()  # Nobody has had time to read its answer.
+    bench.held.end(visit, True)
+    bench.now += PATIENCE_S
+    bench.held.close_blocking_connections()
+    assert len(bench.held) == 1
+
+
+def test_local_stall_does_not_prove_that_server_has_spare_slots(bench: Bench) -> None:
+    monitor = http(80)
+    assert bench.check(monitor)
+    bench.held.close_blocking_connections()
+    visit = bench.held.begin("a", monitor, 80)
+    bench.now += 3 * TRIAL_S
+    bench.held.close_blocking_connections()  # It closes what took the places.
+    bench.held.end(visit, True)
+    visit = bench.held.begin("a", monitor, 80)
+    bench.run(TRIAL_S * 2)
+    bench.held.end(visit, True)
+    assert bench.check(monitor) is None
+
+
+def test_stalls_do_not_keep_a_check_waiting_until_it_fails(bench: Bench) -> None:
+    monitor = http(80)
+    theirs = bench.check(monitor)
+    assert theirs is not None
+    bench.held.begin("a", monitor, 80)
+    for _ in range(2):
+        bench.now += monitor.timeout_s / 4
+        bench.held.close_blocking_connections()
+    assert len(bench.held) == 0

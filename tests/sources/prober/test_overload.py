@@ -1,0 +1,69 @@
+"""A machine that has no time for all of its https checks: real handshakes, each of which takes long
+on a mock clock.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import ssl
+from pathlib import Path
+
+import pytest
+import trio
+import trustme
+from trio.testing import MockClock
+
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP, Report
+from dnslb.net.tls import TlsFiles
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.prober import Prober
+from tests.sources.prober import endpoints
+
+OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+COUNT = 60
+HANDSHAKE_S = 0.05
+
+
+@pytest.mark.parametrize(("servers", "hold"), [(COUNT, True), (COUNT, False), (1, True)])
+async def test_rule_3_2_cpu_overload_from_https_checks_causes_no_down_votes(
+    servers: int, hold: bool, tmp_path: Path, mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All of them take 3 s of each second. What all at once would make time out is done in turn."""
+    mock_clock.autojump_threshold = 0.2  # sockets take their time
+
+    class Slow(ssl.SSLObject):
+        def do_handshake(self) -> None:
+            super().do_handshake()
+            if not self.server_side:
+                mock_clock.jump(HANDSHAKE_S)
+
+    monkeypatch.setattr(ssl.SSLContext, "sslobject_class", Slow)
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    context = endpoints.shown(authority.issue_cert("www.example.org"))
+    prober = Prober("fra-1", trust=TrustStore(TlsFiles(ca=tmp_path / "ca.pem")))
+    everybody_lives = trio.Event()
+
+    async def deliver(report: Report) -> None:
+        await trio.lowlevel.checkpoint()
+        assert DOWN not in report.votes
+        if report.votes == bytes([UP]) * COUNT:
+            everybody_lives.set()
+
+    async with contextlib.AsyncExitStack() as stack:
+        serving = [endpoints.serving(endpoints.answering(OK), context) for _ in range(servers)]
+        ports = [await stack.enter_async_context(one) for one in serving]
+        monitors = [
+            Monitor("https", "127.0.0.1", port, f"/{n}", host_header="www.example.org", hold=hold)
+            for n, port in zip(range(COUNT), itertools.cycle(ports), strict=False)
+        ]
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(prober.run, deliver, Watchable(MonitorList(tuple(monitors))))
+            with trio.fail_after(4 * COUNT * HANDSHAKE_S):
+                await everybody_lives.wait()
+            nursery.cancel_scope.cancel()
+    assert prober.counts.bad == 0

@@ -1,0 +1,95 @@
+"""A cluster of one, whose directory was copied: its marker says which of the two may write."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dnslb.model.election.lease import FencingToken
+from dnslb.providers.common import marker
+from tests.system import daemons
+from tests.system.named import StartNamed
+from tests.system.provider_setups import ZONE, BindGround
+from tests.system.raft_harness import Cluster
+
+WWW = f"www.{ZONE}"
+BOTH = {"192.0.2.1", "192.0.2.2"}
+
+
+@pytest.fixture
+def ground(named: StartNamed, tmp_path: Path) -> BindGround:
+    return BindGround(tmp_path, named)
+
+
+@pytest.fixture
+def two(ground: BindGround, tmp_path: Path) -> Iterator[tuple[Cluster, Cluster]]:
+    """Cluster and copy, which watch the same endpoints."""
+    made = []
+    for name in ("first", "copy"):
+        (tmp_path / name).mkdir()
+        endpoints = 0 if made else 2
+        made.append(Cluster(tmp_path / name, publisher=ground.toml, size=1, endpoints=endpoints))
+    first, copy = made
+    copy.endpoints = first.endpoints
+    yield first, copy
+    copy.close()
+    first.close()
+
+
+def test_a_cluster_of_one_does_not_take_its_zone_back_from_a_copy(
+    two: tuple[Cluster, Cluster], ground: BindGround
+) -> None:
+    first, copy = two
+    first.form()
+    first.wait(lambda: ground.values(WWW) == BOTH)
+    before = ground.markers()
+    ours = marker.parse_marker(*before)
+    shutil.copytree(first.directory / "m1", copy.directory / "m1")
+    copy.start("m1")
+    copy.wait(lambda: ground.markers() not in ([], before))
+    theirs = marker.parse_marker(*ground.markers())
+    assert (theirs.owner_id, theirs.epoch) == (ours.owner_id, ours.epoch)
+    assert theirs.nonce != ours.nonce
+    first.endpoints[0].down()
+    copy.wait(lambda: ground.values(WWW) == {"192.0.2.2"})
+
+    log = first["m1"]
+    first.wait(lambda: log.log.count("gave up the lease") > 1)
+    assert "a copy of this member's directory" in log.log
+    assert marker.parse_marker(*ground.markers()) == theirs
+
+
+def test_snapshot_restores_a_cluster_after_total_loss(ground: BindGround, tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, publisher=ground.toml, size=1, endpoints=2)
+    try:
+        cluster.form()
+        cluster.wait(lambda: ground.values(WWW) == BOTH)
+        drained = cluster.ctl("m1", "drain", "192.0.2.1", "--reason", "kept")
+        assert drained.returncode == 0, drained.stderr
+        saved = tmp_path / "saved"
+        assert "saved" in cluster.ctl("m1", "raft", "snapshot", "save", str(saved)).stdout
+        assert saved.stat().st_mode & 0o777 == 0o600
+        assert cluster.stop("m1") == 0
+
+        restore = ("raft", "recover", "-cfg", str(tmp_path / "m1.toml"), "--from", str(saved))
+        refused = daemons.run(*restore)
+        assert "already contains a member's Raft state" in refused.stderr
+        shutil.rmtree(tmp_path / "m1")
+        before = marker.parse_marker(*ground.markers())
+        assert "and 1 override." in (done := daemons.run(*restore)).stdout, done.stderr
+        cluster.start("m1")
+        cluster.wait_ready("m1")
+        cluster.endpoints[0].down()
+        cluster.endpoints[0].up()
+        cluster.wait(lambda: ground.markers() != [] and token_of(ground).epoch > before.epoch)
+        assert "kept" in cluster.ctl("m1", "overrides").stdout
+        assert ground.values(WWW) == {"192.0.2.2"}
+    finally:
+        cluster.close()
+
+
+def token_of(ground: BindGround) -> FencingToken:
+    return marker.parse_marker(*ground.markers())

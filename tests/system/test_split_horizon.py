@@ -1,0 +1,191 @@
+"""One daemon that keeps a zone in two places: outside in a file, and inside at a real named."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import dns.message
+import dns.query
+
+from tests.patience import PATIENCE_S
+from tests.system.daemons import run
+from tests.system.harness import Stage
+from tests.system.named import (
+    ADMIN,
+    HEAD,
+    KEY,
+    Named,
+    NamedZone,
+    StartNamed,
+    dns_key,
+    key_statement,
+    named,
+)
+
+__all__ = ["named"]
+LAN = "intranet.example.org"
+
+
+def stage_of(tmp_path: Path, server: Named) -> Stage:
+    key = tmp_path / "tsig.key"
+    key.write_text(key_statement(KEY))
+    key.chmod(0o600)
+    stage = Stage(tmp_path, publisher='owner-id = "tests"\n')
+    servers = ", ".join(
+        f'{{ monitor = "http://127.0.0.1:{one.port}", '
+        f'address = {{ outside = "192.0.2.{i}", inside = "10.0.0.{i}" }} }}'
+        for i, one in enumerate(stage.endpoints, 1)
+    )
+    stage.more = f"""
+        [provider.outside]
+        type = "file"
+        file-dir = "{stage.zone.parent}"
+        verify-servers = "off"
+        [provider.inside]
+        type = "bind"
+        bind-server = "127.0.0.1:{server.port}"
+        bind-key-file = "{key}"
+        verify-servers = "127.0.0.1:{server.port}"
+        [lb]
+        "{LAN}" = [{servers}]
+    """
+    stage.configure()
+    return stage
+
+
+def test_both_views_follow_one_health_while_one_of_them_is_down(
+    tmp_path: Path, named: StartNamed
+) -> None:
+    server = named(NamedZone("example.org"))
+    stage = stage_of(tmp_path, server)
+    whole = stage.config.read_text()
+    first, rest = whole.split("[provider.inside]")
+    alone = re.sub(', inside = "[^"]*"', "", first + rest[rest.index("[lb]") :])
+
+    def inside() -> set[str]:
+        records = (one.split() for one in server.records("example.org"))
+        return {one[-1] for one in records if one[0] == f"{LAN}." and one[3] == "A"}
+
+    def outside() -> set[str]:
+        words = (line.split() for line in stage.zone.read_text().splitlines())
+        return {one[-1] for one in words if one and one[0] in (LAN.partition(".")[0], f"{LAN}.")}
+
+    try:
+        stage.config.write_text(alone)
+        stage.start()
+        stage.wait(lambda: outside() == {"192.0.2.1", "192.0.2.2"})
+        assert inside() == set()
+        stage.config.write_text(whole)
+        assert stage.ctl("reload").returncode == 0
+        stage.wait(lambda: inside() == {"10.0.0.1", "10.0.0.2"})
+        stage.endpoints[0].down()
+        stage.wait(lambda: (inside(), outside()) == ({"10.0.0.2"}, {"192.0.2.2"}))
+        server.stop()
+        stage.endpoints[0].up()
+        stage.wait(lambda: outside() == {"192.0.2.1", "192.0.2.2"})
+        server.start()
+        stage.wait(lambda: inside() == {"10.0.0.1", "10.0.0.2"})
+        known = f"why/{LAN}@inside"
+        stage.wait(lambda: stage.json(known)["changes"][0]["state"] == "published")
+        assert "example.org@inside at inside" in stage.ctl("why", f"{LAN}@inside").stdout
+        assert stage.ctl("drain", "10.0.0.1", "--reason", "x").returncode == 0
+        assert inside() == {"10.0.0.2"}
+        assert outside() == {"192.0.2.1", "192.0.2.2"}
+        assert stage.ctl("undrain", "10.0.0.1").returncode == 0
+        stage.wait(lambda: inside() == {"10.0.0.1", "10.0.0.2"})
+        stage.config.write_text(alone)
+        reply = stage.ctl("reload")
+        assert reply.returncode == 0, reply
+        stage.endpoints[0].down()
+        stage.wait(lambda: outside() == {"192.0.2.2"})
+        assert inside() == {"10.0.0.1", "10.0.0.2"}
+        stage.config.write_text(whole)
+        found = run("check", "provider", "-cfg", str(stage.config))
+        assert found.returncode == 0, found
+    finally:
+        stage.close()
+
+
+VIEWS = {"outside": KEY, "inside": ADMIN}
+
+
+def serve_views(server: Named) -> None:
+    """The key chooses the view."""
+    conf = server.directory / "named.conf"
+    for view, key in VIEWS.items():
+        (file := server.directory / f"{view}.db").write_text(HEAD)
+        (secret := server.directory / f"{view}.key").write_text(key_statement(key))
+        secret.chmod(0o600)
+        allowed = f'{{ key "{key.name}."; }};'
+        zone = f'type primary; file "{file}"; allow-update {allowed} allow-transfer {allowed}'
+        with conf.open("a") as out:
+            print(f'view "{view}" {{ match-clients {allowed}', file=out)
+            print(f'zone "example.org" {{ {zone} }}; }};', file=out)
+    server.rndc("reconfig")
+
+
+def answered(server: Named, view: str) -> set[str]:
+    """The last octets of www."""
+    query = dns.message.make_query("www.example.org", "A")
+    query.use_tsig(dns_key(VIEWS[view]))
+    answer = dns.query.tcp(query, server.address[0], port=server.port, timeout=PATIENCE_S)
+    return {one.to_text().rpartition(".")[2] for rrset in answer.answer for one in rrset}
+
+
+def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
+    tmp_path: Path, named: StartNamed
+) -> None:
+    server = named()
+    serve_views(server)
+    stage = Stage(tmp_path, endpoints=4, publisher='owner-id = "tests"\n')
+
+    def configure(*views: str) -> None:
+        stage.more = "".join(
+            f'[provider.{view}]\ntype = "bind"\nbind-server = "127.0.0.1:{server.port}"\n'
+            f'bind-key-file = "{server.directory}/{view}.key"\nverify-servers = "off"\n'
+            for view in views
+        )
+        stage.configure()
+
+    def ctl(*arguments: str) -> None:
+        reply = stage.ctl(*arguments)
+        assert reply.returncode == 0, reply
+
+    def wait(outside: str, inside: str) -> None:
+        stage.wait(lambda: [answered(server, view) for view in VIEWS] == [{*outside}, {*inside}])
+
+    try:
+        configure("outside")
+        stage.start()
+        wait("1234", "")
+        configure("inside", "outside")
+        ctl("reload")
+        wait("1234", "1234")
+        ctl("drain", "192.0.2.1", "--lb", "www.example.org@outside", "--reason", "x")
+        ctl("drain", "192.0.2.2", "--lb", "www.example.org@inside", "--reason", "x")
+        wait("234", "134")
+        for view in VIEWS:
+            name = f"www.example.org@{view}"
+            assert f"--lb {name} clear " in " ".join(stage.ctl("why", name).stdout.split())
+        configure("inside")
+        ctl("reload")
+        stage.wait(lambda: "provider outside was removed" in stage.log)
+        stage.endpoints[2].down()
+        wait("234", "14")
+        configure("outside", "inside")
+        ctl("reload")
+        wait("24", "14")
+        stage.stop()
+        configure("inside")
+        stage.start()
+        stage.endpoints[2].up()
+        wait("24", "134")
+        ctl("clear", "192.0.2.2", "--lb", "www.example.org")
+        wait("24", "1234")
+        assert stage.json("why/www.example.org")["name"] == "www.example.org@inside"
+        configure("outside", "inside")
+        refused = run("fence", "reset", "example.org", "--yes", "-cfg", str(stage.config))
+        assert "example.org@outside, example.org@inside" in refused.stderr
+    finally:
+        stage.close()

@@ -1,0 +1,135 @@
+"""Servers in memory, and a watch over them, under a mock clock; what a real server does is tried
+with a real one (`test_named`).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import trio
+
+from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey, ServerLag, VerificationReport
+from dnslb.net.clock import FakeClock
+from dnslb.net.dns.wire import DnsResponse
+from dnslb.verify.dns_query import (
+    Answer,
+    DnsQueryClient,
+    NameServer,
+    QueryFailure,
+    Question,
+    Records,
+)
+from dnslb.verify.propagation import PropagationWatcher
+from dnslb.verify.servers import NameServersUnknown, ServerFinder, ZoneServers
+from tests.verify.test_response_parsing import response
+
+ZONE = "example.org"
+NS1, NS2, NS3 = (NameServer(f"192.0.2.{i}", 53, f"ns{i}.example.org") for i in (1, 2, 3))
+OLD, NEW = ("192.0.2.101",), ("192.0.2.102",)
+DOWN = QueryFailure("does not respond within 1 s")
+NO_ROUTE = QueryFailure("cannot be reached from here (network is unreachable)", unreachable=True)
+
+
+def key(name: str = "www", rtype: str = "A") -> RRsetKey:
+    return RRsetKey(f"{name}.{ZONE}", rtype)
+
+
+class Servers(DnsQueryClient):
+    """What each server holds: for each key an answer, or one for everything. ``asked`` counts
+    questions by server, but for those for the serial; ``delay_s`` is what an answer of a server
+    takes. ``fails_for_all``: what is ``always`` answered is the answer for other zones, too."""
+
+    def __init__(self, *servers: NameServer) -> None:
+        super().__init__()
+        self.holds: dict[NameServer, dict[RRsetKey, Answer]] = {server: {} for server in servers}
+        self.always: dict[NameServer, Answer] = {}
+        self.delay_s: dict[NameServer, float] = {}
+        self.asked: Counter[NameServer] = Counter()
+        self.names: list[tuple[NameServer, str]] = []
+        self.serials: dict[NameServer, int] = {}
+        self.fails_for_all = True
+
+    def hold(
+        self, values: tuple[str, ...], *keys: RRsetKey, at: tuple[NameServer, ...] = ()
+    ) -> None:
+        for server in at or tuple(self.holds):
+            for one in keys or (key(),):
+                self.holds[server][one] = Records(values, 60) if values else Records()
+
+    async def exchange(
+        self, server: NameServer, asked: Question, limit_s: float
+    ) -> DnsResponse | QueryFailure:
+        await trio.sleep(0.001)
+        if server not in self.serials:
+            return DOWN
+        soa = f"{ZONE}. 60 IN SOA ns1 hostmaster {self.serials[server]} 1 1 1 1"
+        return response(asked, soa)
+
+    async def ask(self, server: NameServer, asked: Question, limit_s: float) -> Answer:
+        self.asked[server] += 1
+        self.names.append((server, asked.name))
+        await trio.sleep(min(self.delay_s.get(server, 0.001), limit_s))
+        if server in self.always and (self.fails_for_all or asked.name != "invalid"):
+            return self.always[server]
+        return self.holds[server].get(RRsetKey(asked.name, asked.rtype), Records())
+
+
+class Finder(ServerFinder):
+    """Finds these servers; ``fails``: what the next searches say instead."""
+
+    def __init__(self, *servers: NameServer) -> None:
+        super().__init__(DnsQueryClient())
+        self.found = ZoneServers(servers)
+        self.fails: list[str] = []
+        self.searches = 0
+
+    async def find(self, zone: str) -> ZoneServers:
+        self.searches += 1
+        await trio.sleep(0.001)
+        if self.fails:
+            raise NameServersUnknown(self.fails.pop(0))
+        return self.found
+
+
+class Stage:
+    """``told``: everything in its order; `state` is how it is now."""
+
+    def __init__(self, *servers: NameServer, timeout_s: float = 60.0) -> None:
+        self.servers = Servers(*servers)
+        self.finder = Finder(*servers)
+        self.watch = PropagationWatcher(
+            self.finder, self.servers, FakeClock(), timeout_s, jitter=lambda: 0.0
+        )
+        self.told: list[VerificationReport] = []
+        self.at: list[float] = []
+        self.began = trio.current_time()
+
+    def tell(self, sighting: VerificationReport) -> None:
+        self.told.append(sighting)
+        self.at.append(trio.current_time() - self.began)
+
+    def applied(
+        self, *keys: RRsetKey, values: tuple[str, ...] = NEW, plan_id: str | None = "plan"
+    ) -> dict[RRsetKey, ExpectedRRset]:
+        now = FakeClock().now()
+        return {
+            k: ExpectedRRset(
+                k, RRset(k, 60, values) if values else None, plan_id, now.mono, now.wall
+            )
+            for k in keys or (key(),)
+        }
+
+    def expect(
+        self, *keys: RRsetKey, values: tuple[str, ...] = NEW
+    ) -> dict[RRsetKey, ExpectedRRset]:
+        expected = self.applied(*keys, values=values)
+        self.watch.expect_nowait(ZONE, expected)
+        return expected
+
+    @property
+    def seen(self) -> list[RRsetKey]:
+        return [seen.expected.key for sighting in self.told for seen in sighting.seen]
+
+    @property
+    def lagging(self) -> tuple[ServerLag, ...]:
+        return self.told[-1].lagging if self.told else ()

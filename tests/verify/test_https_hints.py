@@ -1,0 +1,82 @@
+"""Dead addresses in HTTPS records, which browsers may connect to first."""
+
+from __future__ import annotations
+
+import dns.rdata
+import pytest
+import trio
+from trio.testing import MockClock
+
+from dnslb.net.dns.wire import DnsResponse
+from dnslb.verify.dns_query import NameServer, QueryFailure, Question
+from dnslb.verify.https_hints import DEAD_HINT, HttpsHintChecker, hints_in
+from tests.providers.alert_recorder import Board
+from tests.verify.harness import ZONE, key
+from tests.verify.test_periodic import Records
+from tests.verify.test_response_parsing import response
+
+WWW = key().name
+RECORD = "1 . alpn=h2 port=443 ipv4hint=192.0.2.1,192.0.2.2 ipv6hint=2001:db8::1"
+
+
+class World(Records):
+    hints = RECORD
+
+    def __init__(self) -> None:
+        super().__init__(WWW)
+        self.lost: dict[str, set[str]] = {}
+
+    def withdrawn_as_down(self) -> dict[str, set[str]]:
+        return self.lost
+
+    async def find(self, zone: str) -> tuple[NameServer, ...]:
+        await trio.lowlevel.checkpoint()
+        assert zone == ZONE
+        return NameServer("10.0.0.1"), NameServer("10.0.0.2")
+
+    async def exchange(
+        self, server: NameServer, asked: Question, limit_s: float
+    ) -> DnsResponse | QueryFailure:
+        await trio.lowlevel.checkpoint()
+        if server.address == "10.0.0.1":
+            return QueryFailure("does not respond")
+        return response(asked, *([f"{WWW}. 60 IN HTTPS {self.hints}"] if self.hints else []))
+
+
+async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
+    nursery: trio.Nursery, autojump_clock: MockClock
+) -> None:
+    world, board = World(), Board()
+    checker = HttpsHintChecker(world.find, world, world, board)  # type: ignore[arg-type]
+    nursery.start_soon(checker.run)
+    await trio.sleep(30)
+    assert board.rows == {}
+    world.lost = {WWW: {"192.0.2.2", "192.0.2.9"}}
+    await trio.sleep(30)
+    (((kind, subject), (_, told)),) = board.rows.items()
+    assert (kind, subject) == (DEAD_HINT, WWW)
+    assert "192.0.2.2, which is down" in told
+    world.hints = "1 . alpn=h2"
+    await trio.sleep(30)
+    assert board.rows == {}
+    world.hints = RECORD
+    await trio.sleep(30)
+    assert board.rows
+    world.lost = {}
+    await trio.sleep(30)
+    assert board.rows == {}
+
+
+@pytest.mark.parametrize(
+    ("text", "found"),
+    [
+        (RECORD, {"192.0.2.1", "192.0.2.2", "2001:db8::1"}),
+        ("0 other.example.", set()),
+        ("1 www.example.org. ipv4hint=192.0.2.1", {"192.0.2.1"}),
+    ],
+)
+def test_hints_are_read_as_dnspython_writes_them(text: str, found: set[str]) -> None:
+    wire = dns.rdata.from_text("IN", "HTTPS", text).to_wire()
+    assert set(hints_in(wire)) == found
+    for end in range(len(wire)):
+        assert set(hints_in(wire[:end])) <= found
