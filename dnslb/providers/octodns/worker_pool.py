@@ -47,6 +47,8 @@ CANCEL_GRACE_S = 2.0
 Interrupting it could leave the zone half updated, and the next leader waits longer than this before
 it reads.
 """
+EXIT_S_MAX = 1.0
+"""How long to wait for the exit code of a worker that has closed its output."""
 CLOSE_S_MAX = 1.0
 SAID_BYTES_MAX = 16_384
 SAID_SHOWN_MAX = 300
@@ -137,13 +139,14 @@ class Worker:
 
     async def aclose(self) -> None:
         """Kill the worker process and reap it. Safe to call more than once."""
+        if self._process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGKILL)
         with trio.move_on_after(CLOSE_S_MAX, shield=True):
-            if self._process.returncode is None:
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(self._process.pid, signal.SIGKILL)
-                await self._process.wait()
+            # The pipes come first, so that a process that is slow to exit cannot leak them.
             for stream in (self._input, self._output, self._errors):
                 await stream.aclose()
+            await self._process.wait()
 
     # ------------------------------------------------------------------------------ the pipes
 
@@ -195,7 +198,7 @@ class Worker:
     async def _describe_exit(self) -> str:
         if len(self._received) > LINE_BYTES_MAX:
             return "sent a response that exceeds the size limit"
-        with trio.move_on_after(CLOSE_S_MAX):
+        with trio.move_on_after(EXIT_S_MAX):
             code = await self._process.wait()
             await self._stderr_closed.wait()
             if code == -signal.SIGALRM:

@@ -43,10 +43,12 @@ async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_pa
             return await ask(leader, path, parameters)
 
         b._forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
-        began_us = (a.clock.now().boot - 7.0) * 1e6
-        stamp = await b.router.stamp(7.0, 10)
+        began = a.clock.now().boot
+        stamp = await b.router.stamp(7.0, 60)
+        trips_s = a.clock.now().boot - began - 3.0
         assert stamp is not None
-        assert stamp.issued_us == pytest.approx(began_us, abs=10_000)
+        late_s = stamp.issued_us / 1e6 - (began - 7.0)
+        assert -1e-5 <= late_s <= trips_s  # The stall of 3 s does not count.
 
 
 async def test_command_waits_out_a_transfer_and_runs_once(tmp_path: Path) -> None:
