@@ -43,6 +43,8 @@ class Entry(NamedTuple):
     """Whether a server that fails now might stay in DNS because of this problem."""
     may_affect_clients: bool = False
     """Whether clients may get errors because of this, although every check passes."""
+    needs_approval: bool = False
+    """Whether it is about a held change that an operator has neither approved nor rejected."""
     by_error: bool = False
     """Whether the alert explains others only if they quote the same provider error."""
     topic: str = ""

@@ -303,26 +303,27 @@ class Kind(StrEnum):
         "Withdrawals exceed [the guard's limit](../concepts.md#the-guard), so the addresses stay "
         "in DNS.",
         "Approve them if the servers really are down.",
-        causes=(OUTAGE,), stops_failover=True, event="held")
+        causes=(OUTAGE,), stops_failover=True, event="held", needs_approval=True)
     HELD_FIRST_CONTACT = Entry("held-first-contact", "unmanaged record", WARNING, "change",
         "A change would overwrite a record that dnslb did not write.",
         "Review it with `dnslbctl changes`, then [approve or reject it](dnslbctl.md#held-changes).",
-        stops_failover=True, event="held")
+        stops_failover=True, event="held", needs_approval=True)
     HELD_WILDCARD = Entry("held-wildcard", "wildcard conflict", WARNING, "change",
         "A new name would end a wildcard's answers at and below that name.",
         "Review it with `dnslbctl changes`, then [approve or reject it](dnslbctl.md#held-changes).",
-        stops_failover=True, event="held")
+        stops_failover=True, event="held", needs_approval=True)
     HELD_DRIFT = Entry("held-drift", "edited outside dnslb", WARNING, "change",
         'Someone else edited a record, and `drift = "hold"`.',
         "Review it with `dnslbctl changes`, then [approve or reject it](dnslbctl.md#held-changes).",
-        stops_failover=True, topic="drift", event="held")
+        stops_failover=True, topic="drift", event="held", needs_approval=True)
     HELD_CONFIGURATION = Entry("held-configuration",
         "configuration needs approval", WARNING, "change",
         "The leader's configuration is not the one that last determined DNS.",
-        "Give all voters the same configuration, or approve the change.", event="held")
+        "Give all voters the same configuration, or approve the change.",
+        event="held", needs_approval=True)
     HELD_RETURN = Entry("held-return", "failback needs approval", WARNING, "name",
         'An address has recovered, and `failback = "manual"`.', "Run `dnslbctl approve NAME`.",
-        event="held", command="approve")
+        event="held", needs_approval=True, command="approve")
     DROPPED = Entry("dropped", "change rejected", INFO, "change",
         "An operator rejected a held change.", "To apply it after all, run `dnslbctl approve ID`.")
     PAUSED = Entry("paused", "DNS updates paused", WARNING + INFO, "other",

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.alert_groups import grouped, shown_subject
-from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import MORE, alert_title
 from dnslbctl.text.display_terms import SEVERITIES, RenderContext
 from dnslbctl.text.output import Line, Terminal, paragraph, sanitize, since
@@ -64,7 +64,7 @@ def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
     if MORE not in rejected_ids:
         rejected = min(len(rejected_ids), total)
         return total - rejected, rejected
-    waiting = [row for row in status["attention"] if row["kind"].startswith("held-")]
+    waiting = [row for row in status["attention"] if entry_of(row["kind"]).needs_approval]
     # Each of these alerts may stand for several changes.
     if any(row["subject"] == MORE or row["kind"] == Kind.HELD_RETURN for row in waiting):
         return total, 0

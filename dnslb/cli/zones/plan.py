@@ -22,7 +22,7 @@ from pathlib import Path
 import trio
 
 from dnslb.advice.long_ttl import LONG_TTL
-from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.legacy_text import without_dry_run
 from dnslb.api.messages import Attention, Change
 from dnslb.cli.check.provider_readonly import (
@@ -426,7 +426,7 @@ def _problems(status: Status) -> list[StatusAlert]:
         row
         for row in status.attention
         if row.severity != "info"
-        and not row.kind.startswith("held-")
+        and not entry_of(row.kind).needs_approval
         and row.kind != _DRY_RUN_ALERT_KIND
     ]
 

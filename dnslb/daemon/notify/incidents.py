@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
+from dnslb.api.alert_kinds import entry_of
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id
 from dnslb.daemon.alerting.labels import label_of, with_shown_subject
 from dnslb.decide.status.alerts.root_causes import root_causes_by_subject
@@ -67,7 +68,7 @@ def problems_in(status: Status) -> dict[Key, StatusAlert]:
     causes = root_causes_by_subject([with_shown_subject(row, status) for row in status.attention])
     rows = [row for row in status.attention if row.severity != "info" and row.kind != OUTAGE]
     held = {}
-    if any(row.kind.startswith("held-") for row in rows):
+    if any(entry_of(row.kind).needs_approval for row in rows):
         held = {change.id: str(change.key) for change in status.changes}
     found: dict[Key, StatusAlert] = {}
     for row in rows:
