@@ -2,7 +2,7 @@
 
 Another writer, or the provider itself, may keep undoing a write. The first repairs go out at once.
 From the third edit in a row the RRset is *contested*: an alert fires, and each repair waits twice
-as long as the one before. That ends when nobody has edited the RRset for `QUIET_S`.
+as long as the one before. That ends when there has been no edit for `QUIET_S`.
 """
 
 from __future__ import annotations

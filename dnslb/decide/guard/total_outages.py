@@ -65,43 +65,43 @@ class OutageTracker:
 
     def was_withdrawn_for_failure(self, member: Member) -> bool:
         """Return whether an address was withdrawn for failing and has not recovered."""
-        losses = self._failed_addresses.get(member[0])
-        return losses is not None and member[1] in losses.addresses
+        failed = self._failed_addresses.get(member[0])
+        return failed is not None and member[1] in failed.addresses
 
     def record_withdrawal(self, member: Member, mono: float) -> None:
         """Record when an address was withdrawn as unhealthy; that time is kept until it
         recovers.
         """
         lb, address = member
-        losses = self._failed_addresses.setdefault(lb, FailedAddresses())
-        if address not in losses.addresses:
-            losses.addresses[address] = mono
+        failed = self._failed_addresses.setdefault(lb, FailedAddresses())
+        if address not in failed.addresses:
+            failed.addresses[address] = mono
             self._oldest_mono = min(self._oldest_mono, mono)
             self.version += 1
 
-    def record_recovered(self, lb: str, living: Collection[str]) -> None:
+    def record_recovered(self, lb: str, healthy: Collection[str]) -> None:
         """Forget the withdrawals of the addresses that are healthy again."""
-        if (losses := self._failed_addresses.get(lb)) is None:
+        if (failed := self._failed_addresses.get(lb)) is None:
             return
-        for address in losses.addresses.keys() & living:
-            del losses.addresses[address]
+        for address in failed.addresses.keys() & healthy:
+            del failed.addresses[address]
             self.version += 1
-        self._drop_empty(lb, losses)
+        self._drop_empty(lb, failed)
 
     def begin_total_outage(self, lb: str, mono: float) -> float:
         """Record that all addresses of a load balancer are down, and return when that began."""
-        losses = self._failed_addresses.setdefault(lb, FailedAddresses())
-        if losses.down_since is None:
-            losses.down_since = mono
+        failed = self._failed_addresses.setdefault(lb, FailedAddresses())
+        if failed.down_since is None:
+            failed.down_since = mono
             self.version += 1
-        return losses.down_since
+        return failed.down_since
 
     def end_total_outage(self, lb: str) -> None:
         """End a load balancer's total outage, once its addresses have had time to recover."""
-        if (losses := self._failed_addresses.get(lb)) is not None and losses.down_since is not None:
-            losses.down_since = None
+        if (failed := self._failed_addresses.get(lb)) is not None and failed.down_since is not None:
+            failed.down_since = None
             self.version += 1
-            self._drop_empty(lb, losses)
+            self._drop_empty(lb, failed)
 
     def forget(self, member: Member) -> None:
         """Forget an address's withdrawal, so that a total outage does not publish it again."""
@@ -113,17 +113,15 @@ class OutageTracker:
 
     def require_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Require manual failback for these addresses, which are being withdrawn for failing."""
-        if addresses and not (kept := self._awaiting_failback.setdefault(lb, set())).issuperset(
-            addresses
-        ):
-            kept.update(addresses)
+        if new := set(addresses).difference(self.awaiting_failback(lb)):
+            self._awaiting_failback.setdefault(lb, set()).update(new)
             self.version += 1
 
     def allow_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Stop requiring manual failback for these addresses."""
-        if (kept := self._awaiting_failback.get(lb)) and not kept.isdisjoint(addresses):
+        if (awaiting := self._awaiting_failback.get(lb)) and not awaiting.isdisjoint(addresses):
             self.version += 1
-            if left := kept.difference(addresses):
+            if left := awaiting.difference(addresses):
                 self._awaiting_failback[lb] = left
             else:
                 del self._awaiting_failback[lb]
@@ -134,8 +132,8 @@ class OutageTracker:
             for lb in known.keys() - lbs:
                 del known[lb]
 
-    def _drop_empty(self, lb: str, losses: FailedAddresses) -> None:
-        if losses.down_since is None and not losses.addresses:
+    def _drop_empty(self, lb: str, failed: FailedAddresses) -> None:
+        if failed.down_since is None and not failed.addresses:
             del self._failed_addresses[lb]
 
     def to_stored(self, now: Now) -> dict[Member, float]:
@@ -149,18 +147,16 @@ class OutageTracker:
             self._drop_older(mono - LOST_S_MAX)
         memory: dict[Member, float] = {}
         # Keep this loop cheap: it runs for every commit, with up to ten thousand entries.
-        for lb, losses in self._failed_addresses.items():
-            if losses.down_since is not None:
-                memory[lb, _WHOLE_BALANCER_KEY] = max(0.0, mono - losses.down_since)
-            for address, at in losses.addresses.items():
+        for lb, failed in self._failed_addresses.items():
+            if failed.down_since is not None:
+                memory[lb, _WHOLE_BALANCER_KEY] = max(0.0, mono - failed.down_since)
+            for address, at in failed.addresses.items():
                 memory[lb, address] = mono - at if at < mono else 0.0
         return memory
 
     @property
     def all_awaiting_failback(self) -> frozenset[Member]:
-        return frozenset(
-            (lb, address) for lb, kept in self._awaiting_failback.items() for address in kept
-        )
+        return frozenset((lb, a) for lb, some in self._awaiting_failback.items() for a in some)
 
     def restore_awaiting_failback(self, members: Collection[Member]) -> None:
         self._awaiting_failback = {}
@@ -169,11 +165,11 @@ class OutageTracker:
 
     def _drop_older(self, since_mono: float) -> None:
         self._oldest_mono = math.inf
-        for lb, losses in list(self._failed_addresses.items()):
-            if losses.down_since is None:
-                losses.addresses = {a: at for a, at in losses.addresses.items() if at >= since_mono}
-                self._drop_empty(lb, losses)
-            self._oldest_mono = min([self._oldest_mono, *losses.addresses.values()])
+        for lb, failed in list(self._failed_addresses.items()):
+            if failed.down_since is None:
+                failed.addresses = {a: at for a, at in failed.addresses.items() if at >= since_mono}
+                self._drop_empty(lb, failed)
+            self._oldest_mono = min([self._oldest_mono, *failed.addresses.values()])
 
     def restore(self, memory: Mapping[Member, float], older_s: float, now: Now) -> None:
         """Replace all tracked withdrawals and total outages with those in ``memory``.
@@ -182,11 +178,9 @@ class OutageTracker:
         """
         self._failed_addresses, self._oldest_mono = {}, -math.inf
         for (lb, address), age_s in memory.items():
-            losses, at = (
-                self._failed_addresses.setdefault(lb, FailedAddresses()),
-                now.mono - age_s - older_s,
-            )
+            failed = self._failed_addresses.setdefault(lb, FailedAddresses())
+            at = now.mono - age_s - older_s
             if address == _WHOLE_BALANCER_KEY:
-                losses.down_since = at
+                failed.down_since = at
             else:
-                losses.addresses[address] = at
+                failed.addresses[address] = at

@@ -79,19 +79,19 @@ class _LimitWindow:
     """The number of published addresses of each load balancer when the window opened."""
     withdrawn: set[Member] = field(default_factory=set)
     """The addresses withdrawn in this time window, which count against the withdrawal limits."""
-    spent: Counter[str] = field(default_factory=Counter)
+    by_balancer: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of addresses withdrawn in the current time window."""
     sizes: Counter[str] = field(default_factory=Counter)
     """The number of published addresses by DNS name, counted once across providers."""
     total: int = 0
     """The sum of ``sizes``, on which the global limit is based."""
-    lost: Counter[str] = field(default_factory=Counter)
+    by_name: Counter[str] = field(default_factory=Counter)
     """The number of withdrawn addresses for each DNS name.
 
     A name at several providers counts only once.
     """
-    lost_total: int = 0
-    back: set[Member] = field(default_factory=set)
+    withdrawn_total: int = 0
+    republished: set[Member] = field(default_factory=set)
     """The withdrawn addresses that are in DNS again."""
 
     def __post_init__(self) -> None:
@@ -123,26 +123,26 @@ class _LimitWindow:
         To save space, the counts of all load balancers without a withdrawal are summed into one
         entry.
         """
-        base = {lb: self.base[lb] for lb in self.spent if lb in self.base}
+        base = {lb: self.base[lb] for lb in self.by_balancer if lb in self.base}
         others = self.total - _merge_across_providers(base).total()
         return base if others <= 0 else {**base, _OTHER_BALANCERS_KEY: others}
 
     def count_withdrawal(self, member: Member) -> bool:
         """Count a withdrawal against the limits; return False if it was already counted."""
-        self.back.discard(member)
+        self.republished.discard(member)
         if member in self.withdrawn:
             return False
         self.withdrawn.add(member)
-        self.spent[member[0]] += 1
+        self.by_balancer[member[0]] += 1
         name = plain_name(member[0])
-        if self.spent[member[0]] > self.lost[name]:
-            self.lost[name] += 1
-            self.lost_total += 1
+        if self.by_balancer[member[0]] > self.by_name[name]:
+            self.by_name[name] += 1
+            self.withdrawn_total += 1
         return True
 
     def total_with_one_more(self, lb: str) -> int:
         """Return the global withdrawal count if one more address of ``lb`` were withdrawn."""
-        return self.lost_total + (self.spent[lb] >= self.lost[plain_name(lb)])
+        return self.withdrawn_total + (self.by_balancer[lb] >= self.by_name[plain_name(lb)])
 
     def uncount_republished(self) -> bool:
         """Stop counting withdrawn addresses that are back in DNS toward the withdrawal limit.
@@ -150,13 +150,13 @@ class _LimitWindow:
         Returns whether there were any. This is called only when the limit is reached, because doing
         it on every recovery would need a state commit each time.
         """
-        if not self.back:
+        if not self.republished:
             return False
-        self.withdrawn -= self.back
-        self.spent.subtract(lb for lb, _ in self.back)
-        self.lost = _merge_across_providers(self.spent)
-        self.lost_total = self.lost.total()
-        self.back.clear()
+        self.withdrawn -= self.republished
+        self.by_balancer.subtract(lb for lb, _ in self.republished)
+        self.by_name = _merge_across_providers(self.by_balancer)
+        self.withdrawn_total = self.by_name.total()
+        self.republished.clear()
         return True
 
 
@@ -188,6 +188,12 @@ class WithdrawalGuard:
     load balancer's addresses, and a share of all addresses, may be withdrawn. Additions, overrides
     and approved changes are never limited.
 
+    The shares are of the addresses that were published when the window opened, and are rounded up.
+    The global limit applies only from `total_from` published addresses. Withdrawals are admitted
+    one address at a time: first those of load balancers that keep a healthy endpoint, then in the
+    order of names, and within an RRset in the string order of the addresses. A withdrawn address
+    stops counting when it is published again.
+
     A withdrawal beyond the limit is *held* in a `HoldEpisode`. It stays held until an operator
     approves it, or the address recovers or leaves DNS; a new window does not release it.
 
@@ -217,7 +223,7 @@ class WithdrawalGuard:
         a new window are computed. This is a generator because handling thousands of withdrawals at
         once would block the event loop.
         """
-        if self._window and now.mono - self._window.opened_mono >= settings.window_s:
+        if self._window and not self._open_window(settings, now):
             self._window = None
             self._version += 1
         order = sorted(withdrawals, key=lambda w: (not w.keeps_healthy, w.key))
@@ -241,31 +247,35 @@ class WithdrawalGuard:
 
         If so, `apply_limits` has nothing new to decide about this withdrawal.
         """
-        episode, window = self._episodes.get(w.key), self._window
-        left = w.addresses - w.exempt - (episode.addresses if episode else frozenset())
-        if not left:
+        if not (members := {(w.lb, address) for address in self._subject_to_limit(w)}):
             return True
-        if window is None or now.mono - window.opened_mono >= settings.window_s:
+        if (window := self._open_window(settings, now)) is None:
             return False
-        members = {(w.lb, address) for address in left}
-        return members <= window.withdrawn and members.isdisjoint(window.back)
+        return members <= window.withdrawn and members.isdisjoint(window.republished)
+
+    def _open_window(self, settings: GuardSettings, now: Now) -> _LimitWindow | None:
+        """Return the current window, or None if there is none or it has expired."""
+        window = self._window
+        return window if window and now.mono - window.opened_mono < settings.window_s else None
+
+    def _subject_to_limit(self, w: Withdrawal) -> frozenset[str]:
+        """Return the addresses of ``w`` that are neither exempt nor already held."""
+        episode = self._episodes.get(w.key)
+        return w.addresses.difference(w.exempt, episode.addresses if episode else ())
 
     def note_published(self, lb: str, addresses: Iterable[str]) -> None:
         """Record that addresses are back in DNS, so that their earlier withdrawal can stop counting
         against the limit.
         """
-        if (window := self._window) and window.spent.get(lb):
+        if (window := self._window) and window.by_balancer.get(lb):
             members = {(lb, address) for address in addresses}
-            window.back |= members & window.withdrawn
+            window.republished |= members & window.withdrawn
 
     def failed_in_window(self, settings: GuardSettings, now: Now) -> set[Member]:
         """Return the addresses withdrawn for failing in this window that have not recovered."""
-        window = self._window
-        if window is None or now.mono - window.opened_mono >= settings.window_s:
-            return set()
-        return {
-            member for member in window.withdrawn if self.outages.was_withdrawn_for_failure(member)
-        }
+        window = self._open_window(settings, now)
+        withdrawn = window.withdrawn if window else ()
+        return set(filter(self.outages.was_withdrawn_for_failure, withdrawn))
 
     def needs_counts(
         self, withdrawals: Iterable[Withdrawal], settings: GuardSettings, now: Now
@@ -273,15 +283,8 @@ class WithdrawalGuard:
         """Return whether `apply_limits` needs its ``published`` counts, which are expensive to
         compute.
         """
-        window = self._window
-        if window is not None and now.mono - window.opened_mono >= settings.window_s:
-            window = None
-        for w in withdrawals:
-            if window is None or w.lb not in window.base:
-                episode = self._episodes.get(w.key)
-                if w.addresses - w.exempt - (episode.addresses if episode else set()):
-                    return True
-        return False
+        counted = window.base if (window := self._open_window(settings, now)) else {}
+        return any(w.lb not in counted and self._subject_to_limit(w) for w in withdrawals)
 
     def _count_repeated_withdrawals(
         self, w: Withdrawal, published: Mapping[str, int], now: Now
@@ -291,9 +294,7 @@ class WithdrawalGuard:
 
         Such withdrawals count against the limit, but never need approval.
         """
-        episode = self._episodes.get(w.key)
-        latched = episode.addresses if episode else frozenset[str]()
-        for address in w.addresses - w.exempt - latched:
+        for address in self._subject_to_limit(w):
             if self.outages.was_withdrawn_for_failure((w.lb, address)):
                 self._window = self._window or _LimitWindow(now.mono, dict(published))
                 self._version += self._window.count_withdrawal((w.lb, address))
@@ -306,9 +307,9 @@ class WithdrawalGuard:
         kept: set[str] = set()
         for address in sorted(w.addresses - w.exempt):
             member = (w.lb, address)
-            latched = episode is not None and address in episode.addresses
+            is_held = episode is not None and address in episode.addresses
             is_limited = address not in w.unlimited
-            if latched or not self._try_count_withdrawal(
+            if is_held or not self._try_count_withdrawal(
                 member, w.share, published, settings, now, is_limited=is_limited
             ):
                 kept.add(address)
@@ -331,10 +332,10 @@ class WithdrawalGuard:
         self, w: Withdrawal, published: Mapping[str, int], settings: GuardSettings
     ) -> Limit:
         """Return the limit that has just prevented a withdrawal."""
-        spent, base = 0, published.get(w.lb, 0)
+        count, base = 0, published.get(w.lb, 0)
         if window := self._window:
-            spent, base = window.spent[w.lb], window.base.get(w.lb, base)
-        if w.share < 1 and spent >= share_of(w.share, base):
+            count, base = window.by_balancer[w.lb], window.base.get(w.lb, base)
+        if w.share < 1 and count >= share_of(w.share, base):
             return Limit(w.share, settings.window_s, is_global=False)
         return Limit(settings.max_withdraw_total, settings.window_s, is_global=True)
 
@@ -356,13 +357,12 @@ class WithdrawalGuard:
         def has_room() -> bool:
             if member in window.withdrawn or not is_limited:
                 return True
-            if share < 1 and window.spent[lb] + 1 > share_of(share, base):
+            if share < 1 and window.by_balancer[lb] + 1 > share_of(share, base):
                 return False
             total_share = settings.max_withdraw_total
-            counts = total_share < 1 and window.total >= settings.total_from
-            return not counts or window.total_with_one_more(lb) <= share_of(
-                total_share, window.total
-            )
+            if total_share >= 1 or window.total < settings.total_from:
+                return True
+            return window.total_with_one_more(lb) <= share_of(total_share, window.total)
 
         if not has_room() and not (window.uncount_republished() and has_room()):
             return False

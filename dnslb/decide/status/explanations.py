@@ -313,6 +313,11 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
             "primary does. Otherwise, check zone transfers to it (NOTIFY, TSIG, its log). To "
             "skip it, list only the other servers in verify-servers"
         )
+    return _outdated_server_next_step(lag, provider)
+
+
+def _outdated_server_next_step(lag: ServerLag, provider: str) -> str:
+    """Return the next step for a name server that responds, but with outdated records."""
     behind = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
     if provider == "file" and lag.is_here:
         if behind > 0:

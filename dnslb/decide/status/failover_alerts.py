@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import is_or_are, join_limited
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import UnsafePlan
 from dnslb.decide.state.check_detection import DetectionProblem
@@ -17,9 +18,8 @@ from dnslb.decide.status.alerts.zones import (
     zone_failure_alerts,
     zone_lookup_alerts,
 )
-from dnslb.decide.status.explanations import is_or_are, join_limited
+from dnslb.decide.status.failover_watchdog import BlockedFailover
 from dnslb.decide.status.plan_text import describe_gate
-from dnslb.decide.writes.failover_watchdog import BlockedFailover
 from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState

@@ -26,8 +26,8 @@ from dnslb.decide.status.alerts.instance import (
 from dnslb.decide.status.alerts.overrides import next_override_warning_s, override_and_pause_alerts
 from dnslb.decide.status.alerts.zones import missing_zone_alert, zone_lookup_alerts
 from dnslb.decide.status.failover_alerts import BlockedFailoverAlerts
+from dnslb.decide.status.failover_watchdog import FailoverWatchdog
 from dnslb.decide.status.plan_text import describe_gate
-from dnslb.decide.writes.failover_watchdog import FailoverWatchdog
 from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.site_names import to_subject

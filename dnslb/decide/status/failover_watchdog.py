@@ -58,7 +58,7 @@ class _Health:
 
 @dataclass(slots=True)
 class _Timers:
-    """When each condition of one name began, on the monotonic clock."""
+    """The start times of the conditions of one name, on the monotonic clock."""
 
     failing: dict[str, float] = field(default_factory=dict)
     alternative: float | None = None
@@ -90,20 +90,21 @@ class FailoverWatchdog:
     def scan(self, context: PassContext, states: bytes, *, zones_changed: bool) -> Iterator[None]:
         """Update ``blocked`` from ``states``, the majority's vote on each monitor."""
         settings, mono = context.settings, context.now.mono
-        if (
-            context.lease is None
-            or settings.dry_run
-            or not (settings.providers and settings.agents)
-        ):
+        can_fail_over = settings.providers and settings.agents and not settings.dry_run
+        if context.lease is None or not can_fail_over:
             self._timers, self._inputs, self.due_mono = {}, (), math.inf
-            self.blocked = self.blocked and []
+            self.blocked = self.blocked and []  # The same list object means "no change".
             return
         inputs = (states, settings, self._store.operator, self._history.revision)
         if zones_changed or inputs != self._inputs:
             self._inputs, self._changed_mono = inputs, min(self._changed_mono, mono)
             self.due_mono = min(self.due_mono, self._next_scan_mono)
-        if mono < self.due_mono:
-            return
+        if mono >= self.due_mono:
+            yield from self._scan_names(context, states)
+
+    def _scan_names(self, context: PassContext, states: bytes) -> Iterator[None]:
+        """Examine each name that is not paused, and may have a failed or unknown address."""
+        settings, mono = context.settings, context.now.mono
         since, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
         names = len(settings.loadbalancers)
         self._next_scan_mono = mono + (names / _NAMES_PER_S if names > FEW_NAMES else 0.0)
@@ -114,8 +115,8 @@ class FailoverWatchdog:
         for lb, indexes in zip(settings.loadbalancers, settings.indexes, strict=True):
             removed = (settings.monitors.index_of[one.monitor] for one in lb.removed)
             votes = [states[index] for index in (*indexes, *removed)]
-            needs_look = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
-            if needs_look and not self._is_paused(lb, context):
+            is_suspect = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
+            if is_suspect and not self._is_paused(lb, context):
                 timers = self._timers[lb.name] = before.get(lb.name) or _Timers()
                 blocked += self._examine(lb, votes, timers, since, context)
             yield
@@ -139,16 +140,12 @@ class FailoverWatchdog:
         """Advance a name's timers, starting new ones at ``since``, and return what is overdue."""
         health, mono = _health_of(lb, votes, self._store.operator), context.now.mono
         published = self._published(lb)
-        if health.known or (lb.endpoints and not health.unknown) or not (votes or published):
-            timers.unknown = None
-        elif timers.unknown is None:
-            timers.unknown = since
+        # A name without any endpoint is unknown too, if it has addresses in DNS.
+        is_unknown = health.unknown or (not lb.endpoints and (votes or published))
+        timers.unknown = _start(timers.unknown, since) if is_unknown and not health.known else None
         if timers.unknown is not None and self._has_passed(timers.unknown + _unknown_s(lb), mono):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown or published))]
-        if not health.healthy:
-            timers.alternative = None
-        elif timers.alternative is None:
-            timers.alternative = since
+        timers.alternative = _start(timers.alternative, since) if health.healthy else None
         failing = self._to_withdraw(lb, health, published, context)
         timers.failing = {address: timers.failing.get(address, since) for address in failing}
         if timers.alternative is None:
@@ -156,18 +153,19 @@ class FailoverWatchdog:
         if failing:
             waits = self._end_of_waits(context.balancers[lb.name], health, timers.alternative)
             timers.excused_until = max(timers.excused_until, waits)
-        overdue = tuple(
-            address
-            for address, at in timers.failing.items()
-            if self._has_passed(
-                max(at + lb.policy.down_after_s, timers.excused_until) + WITHDRAWAL_S_MAX, mono
-            )
-        )
-        if overdue:
+        if overdue := self._overdue(lb, timers, mono):
             return [BlockedFailover(lb.name, "provider", overdue, all(map(published.get, overdue)))]
-        served = _served_too_long(lb, self._zone_of(lb))
-        stale = tuple(a for a in health.failing if a in served and a not in published)
+        served = _served_too_long(lb, self._zone_of(lb)).difference(published)
+        stale = tuple(address for address in health.failing if address in served)
         return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
+
+    def _overdue(self, lb: LoadBalancer, timers: _Timers, mono: float) -> tuple[str, ...]:
+        """Return the failed addresses that the provider should no longer have by now."""
+        due = {
+            address: max(at + lb.policy.down_after_s, timers.excused_until) + WITHDRAWAL_S_MAX
+            for address, at in timers.failing.items()
+        }
+        return tuple(address for address, at in due.items() if self._has_passed(at, mono))
 
     def _has_passed(self, limit_mono: float, mono: float) -> bool:
         """Return whether a time limit has expired; if not, schedule a scan for that time."""
@@ -235,6 +233,11 @@ class FailoverWatchdog:
             ready_mono += lb.policy.up_after_s + RETURN_S
         zone = self._zone_of(lb)
         return ready_mono if zone is None else max(ready_mono, zone.read_after_mono)
+
+
+def _start(timer: float | None, mono: float) -> float:
+    """Start a timer at ``mono``, unless it is already running."""
+    return mono if timer is None else timer
 
 
 def _end_of_up_after(balancer: Balancer, address: str, mono: float) -> float:
