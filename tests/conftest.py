@@ -1,4 +1,4 @@
-"""What holds for every test: how hypothesis searches, signals, and no resolver.
+"""Settings for every test: hypothesis profiles, signal handling and a blocked DNS resolver.
 
 Fixtures of one package belong in the conftest.py beside its tests. The Kubernetes API server is
 here because several directories share it.

@@ -1,5 +1,7 @@
-"""How long a test waits for what must happen. It only bounds a failing test, however slow the
-machine is; what must happen in time is measured by a clock that the test moves."""
+"""The timeout for events that a test expects.
+
+It only bounds a failing test, however slow the machine is. Tests of timing use a mock clock.
+"""
 
 from __future__ import annotations
 

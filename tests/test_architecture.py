@@ -1,7 +1,7 @@
-"""The plan of the house, held by tests: who imports whom, what a start loads, and *tidy*.
+"""The architecture: import contracts, the modules loaded at startup, and the rules of `tidy`.
 
-The import contracts stand in pyproject.toml; each is broken here on purpose, in a copy. What a
-static graph cannot see, start-up cost, is read from a process of its own.
+The import contracts are in pyproject.toml; each is deliberately violated here, in a copy of the
+tree. Startup cost, which a static graph cannot show, is measured in a separate process.
 """
 
 from __future__ import annotations

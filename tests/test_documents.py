@@ -1,6 +1,6 @@
-"""What the documents name exists: links, keys, tests, scenarios, metrics.
+"""Everything that the documentation names exists: links, keys, tests, scenarios and metrics.
 
-Not whether what they say of it is true.
+These tests do not check that the documentation is correct.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The comparison of tests/bench/peers counts what it should, and runs."""
+"""The benchmark tests/bench/peers runs, and counts correctly."""
 
 from __future__ import annotations
 

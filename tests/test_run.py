@@ -1,4 +1,4 @@
-"""`tests/run` before it runs a test: what it refuses, and what it leaves alone on this machine."""
+"""The setup of `tests/run`: which arguments it rejects, and what it does not install."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The law of tests/skip_ledger.py: under DNSLB_REQUIRE_REAL=1 nothing is skipped in silence."""
+"""Under DNSLB_REQUIRE_REAL=1, tests/skip_ledger.py turns every unlisted skip into a failure."""
 
 from __future__ import annotations
 

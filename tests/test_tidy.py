@@ -1,4 +1,4 @@
-"""The rules of tests/tidy.py, held against sources that break them and sources that do not."""
+"""The rules of tests/tidy.py, on sources that violate them and sources that do not."""
 
 from __future__ import annotations
 

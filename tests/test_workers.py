@@ -1,4 +1,4 @@
-"""Tests in forked processes: what is reported, and who gets which."""
+"""The parallel test runner: its reports, and how it distributes tests to processes."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""What *tidy* means, as functions from a source file to the list of what is wrong in it.
+"""The project's own lint rules, as functions from a source file to its violations.
 
-Not the tests themselves: tests/test_architecture.py holds the tree against these rules, and
-tests/test_tidy.py holds the rules against sources that break them.
+tests/test_architecture.py applies them to the tree, and tests/test_tidy.py tests the rules
+themselves.
 
-A rule sees one file at a time and names each offence by path and line.
+A rule sees one file at a time, and reports each violation by path and line.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Runs the tests in several processes, which are forked when all tests are collected.
+"""Runs the tests in several processes, which are forked after collection.
 
-pytest-xdist collects them in each process again, which took a twentieth of the processor time of a
-whole run. ``--workers N``; without it, or for a few named tests, all run in one process.
+pytest-xdist repeats the collection in each process, which took a twentieth of a whole run's CPU
+time. Use ``--workers N``; without it, or for a few named tests, one process runs all tests.
 """
 
 from __future__ import annotations

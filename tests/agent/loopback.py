@@ -1,4 +1,4 @@
-"""An upstream client with certificates of every kind, and TLS servers that say what a test says."""
+"""An upstream client with each kind of certificate, and TLS servers with scripted responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Upstreams and a source that do what a test says, in memory and by trio's clock."""
+"""Scripted upstreams and a scripted health source, in memory and on trio's clock."""
 
 from __future__ import annotations
 

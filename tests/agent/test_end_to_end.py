@@ -1,4 +1,4 @@
-"""A whole agent, its prober and its client, against our receiver and against a Go healthd."""
+"""A complete agent, with its prober and client, reports to our receiver and to a Go healthd."""
 
 from __future__ import annotations
 

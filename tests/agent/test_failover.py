@@ -1,4 +1,4 @@
-"""Upstreams that fail, come back, or are slow: to whom the agent posts, and how often it tries."""
+"""Which upstream the agent posts to, and how often it retries, when upstreams fail or are slow."""
 
 from __future__ import annotations
 

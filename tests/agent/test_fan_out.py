@@ -1,4 +1,4 @@
-"""One name with several addresses in mode "all": each is told, and the resolver is followed."""
+"""In mode "all", the agent posts to every address of a name, and follows changes in DNS."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command as a process: its exit codes, its words, and that signals end it in peace."""
+"""The agent as a process: exit codes, messages, and clean shutdown on signals."""
 
 from __future__ import annotations
 

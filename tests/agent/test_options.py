@@ -1,4 +1,4 @@
-"""The command line: healthagent's flags in all their spellings, and every mistake at once."""
+"""The agent accepts every spelling of healthagent's flags, and reports all errors at once."""
 
 from __future__ import annotations
 

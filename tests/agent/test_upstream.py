@@ -1,4 +1,4 @@
-"""The client against real TLS servers on loopback: what it sends, and what it says went wrong."""
+"""The agent's client against real TLS servers on loopback: its requests and error messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who trusts whom: certificates that are refused on either side, and that this is named."""
+"""A certificate that the agent or its upstream rejects is reported with the reason."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""JSON with a limit, and the calendar, held against datetime."""
+"""Size-limited JSON decoding, and timestamp conversion compared with datetime."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""A dead address that many AutoDNS zones share: when it is sent, and when it is read back.
+"""Measures the time to send and to confirm the withdrawal of an address from many AutoDNS zones.
 
 Run: ``python tests/bench/bench_autodns.py [ZONES [SECONDS_A_ZONE]]``. Reported, not asserted. The
-whole daemon runs in this process against the stand-in of `tests/doubles`, which grants three calls
-a second, by a clock that waits for nothing. The baseline is the same without autodns-bulk, with
-a tenth of the zones. Goals for 1,000 zones: sent within 60 s, confirmed within 600 s.
+whole daemon runs in this process on a mock clock, against the AutoDNS double, which allows three
+calls a second. The baseline is the same without autodns-bulk, with a tenth of the zones. Goals for
+1,000 zones: sent within 60 s, confirmed within 600 s.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""How fast a real BIND is written and compared; beside each figure the bare floor of the same run.
+"""Measures updates and comparisons at a real BIND, each with a baseline from the same run.
 
 Run: ``python tests/bench/bench_bind.py``. Reported, not asserted. Goals: the provider adds ≤ 5 ms
-(median) to a bare update; a decision is answered within ≤ 15 ms (median); 1,000 names of one zone
-change within ≤ 1.5 s; comparing 10,000 records holds the event loop ≤ 20 ms.
+(median) to a bare update; a decision is served within ≤ 15 ms (median); 1,000 names of one zone
+change within ≤ 1.5 s; comparing 10,000 records blocks the event loop ≤ 20 ms.
 
-The bare update is the provider's own message, signed beforehand, sent over a kept connection: what
-is left is BIND, its journal on the disk, and the loopback.
+The bare update is the provider's own message, signed beforehand and sent over an open connection.
+It measures only BIND, its journal on disk, and the loopback interface.
 """
 
 from __future__ import annotations

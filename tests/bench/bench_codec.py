@@ -1,4 +1,4 @@
-"""What 10,000 statuses cost to read, against `json.loads`, which only parses.
+"""Measures decoding 10,000 statuses, compared with `json.loads`, which only parses.
 
 Run it by hand: ``python tests/bench/bench_codec.py``. Best of 30, in milliseconds.
 """

@@ -1,18 +1,18 @@
-"""How soon the console shows something, and what it costs to watch 10,000 endpoints.
+"""Measures the console's startup time, and the cost of watching 10,000 endpoints.
 
 Not a test: `python tests/bench/bench_console.py [starts] [seconds]` prints three tables,
 `python tests/bench/bench_console.py keys` only that of the keys.
 
-Starts are whole processes at a terminal, beside a bare ``python3 -c pass`` and ``dnslbctl status``,
-interleaved. Goal: the state of things is shown within 0.3 s after exec.
+Startup is measured on whole processes at a terminal, interleaved with ``python3 -c pass`` and
+``dnslbctl status``. Goal: the current state is shown within 0.3 s after exec.
 
-The crowd is 10,000 endpoints of 1,000 names seen by five agents, of which 500 turn twice a second:
-all endpoints of 50 names, then one of each of 500.
-Its side is the real control server in a process of its own. Goals: 15 % of a core, 80 MB, a key
-answered within 50 ms; for the daemon 2 % of a core more than without a watcher.
+The load is 10,000 endpoints of 1,000 names, checked by five agents. 500 of them change state twice
+a second: all endpoints of 50 names, then one endpoint in each of 500 names. The real control server
+runs in a separate process. Goals: 15 % of a core, 80 MB, a response to a key within 50 ms; for the
+daemon, 2 % of a core more than without a watcher.
 
-Keys are pressed while nothing turns. What they cost is the processor's time, which depends little
-on what else the machine does.
+Keys are pressed while nothing changes. Their cost is CPU time, which depends little on the
+machine's load.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How long showing 10,000 endpoints of five agents holds the event loop.
+"""Measures how long serializing 10,000 endpoints with five agents blocks the event loop.
 
 Not a test: `python tests/bench/bench_control.py` prints, for many small and for few large load
 balancers, the longest single turn and the whole. The baseline is the same list encoded at once

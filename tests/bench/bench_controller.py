@@ -1,4 +1,4 @@
-"""What deciding costs for 10,000 endpoints and five agents; beside it, a bare count of the votes.
+"""Measures the controller with 10,000 endpoints and five agents, compared with counting votes.
 
 Run: ``python tests/bench/bench_controller.py``. Reported, not asserted. Goals: an unchanged report
 0.2 ms, one with a change 5 ms parsing included, a full recompute 20 ms, no step over 20 ms. A full

@@ -1,4 +1,4 @@
-"""How soon a daemon is ready and how much memory it takes; beside it, a bare interpreter.
+"""Measures the daemon's startup time and memory, compared with a bare interpreter.
 
 Run: ``python tests/bench/bench_daemon.py``. Reported, not asserted. Goals: ready within 0.5 s;
 90 MB with 10,000 endpoints, which are not checked here (protocol none).

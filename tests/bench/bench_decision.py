@@ -1,4 +1,4 @@
-"""How long from a deciding report to the replaced zone file; beside it, the bare file work.
+"""Measures the time from a deciding report to the replaced zone file, compared with bare I/O.
 
 Run: ``python tests/bench/bench_decision.py``. The daemon's parts are wired as in the daemon, in
 this process; the report is handed over where the receiver hands it over. Reported, not asserted.

@@ -1,11 +1,12 @@
-"""How soon a closed listener and a silent host are out of DNS, beside a bare checker.
+"""Measures the time to withdraw a closed listener and an unreachable host, against a baseline.
 
     python tests/bench/bench_detection.py [--rounds N]
 
-The deaths are those of `peers`, but five times as many; silent hosts need root. The bare checker
-needs one failed check, and answers queries itself. With one check a second, half of all deaths wait
-more than 0.5 s for the next one, and a silent host then for the time-out. So no such checker gets
-medians below 0.5 s and 1.5 s. The last column shows settings for the goals of 0.4 s and 1.2 s.
+The failures are those of `peers`, but five times as many; unreachable hosts need root. The baseline
+checker acts on one failed check, and serves DNS itself. With one check a second, half of all
+failures wait more than 0.5 s for the next check, and an unreachable host then waits for the
+timeout. So no such checker achieves medians below 0.5 s and 1.5 s. The last column shows settings
+for the goals of 0.4 s and 1.2 s.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""For how long the event loop stands still when a name leads to 100,000 addresses.
+"""Measures how long the event loop blocks when a name resolves to 100,000 addresses.
 
     python tests/bench/bench_discovery.py [--seconds S]
 
-An SRV record has some targets, and each of them has many addresses. That is too many, so dnslb
-refuses them, but it asks again whenever their TTL of 5 s has passed. ``bare`` fetches the same
-answers as often, and does not read them. The figure is the longest turn of the event loop; its
-processor time is the same on a busy machine. Goal: 50 ms. The name server is on loopback.
+An SRV record has several targets, each with many addresses. dnslb rejects them as too many, but
+queries again whenever their TTL of 5 s expires. ``bare`` fetches the same responses as often,
+without parsing them. The figure is the longest iteration of the event loop, whose CPU time is the
+same on a busy machine. Goal: 50 ms. The name server is on loopback.
 """
 
 from __future__ import annotations

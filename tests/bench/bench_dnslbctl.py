@@ -1,4 +1,4 @@
-"""How long a whole ``dnslbctl status`` takes, beside what it cannot be faster than.
+"""Measures the run time of ``dnslbctl status``, compared with its lower bounds.
 
 Not a test: `python tests/bench/bench_dnslbctl.py [rounds]` prints a table. Baselines are a bare
 ``python3 -c pass`` and a bare client of argparse, socket and json. The rounds are interleaved,

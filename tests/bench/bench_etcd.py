@@ -1,4 +1,4 @@
-"""How long from the put that decides to the decision; beside it, a bare watch of the same etcd.
+"""Measures the time from an etcd put to the decision, compared with a bare watch.
 
 Run: ``python tests/bench/bench_etcd.py``. The daemon's parts are wired as in the daemon, in this
 process, which also sends the puts; etcd is a process of its own. Reported, not asserted. Goals:

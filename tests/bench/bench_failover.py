@@ -1,8 +1,9 @@
-"""How long from an endpoint's death to a zone file without it, and back; a whole daemon process.
+"""Measures the time from an endpoint's failure or recovery to the new zone file, with a daemon.
 
-Run: ``python tests/bench/bench_failover.py``. Reported, not asserted. Bounds: refusing within
-1.1 x interval + 0.2 s, hanging within that + 3 x time-out: a server that loads its application anew
-looks the same. The floor is the check's phase: half an interval on average.
+Run: ``python tests/bench/bench_failover.py``. Reported, not asserted. Bounds: a refused connection
+within 1.1 x interval + 0.2 s, and a hanging server within that + 3 x timeout, because a server that
+reloads its application looks the same. The lower bound is the wait for the next check: half an
+interval on average.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""How often DNS changes for a server that comes and goes: thirteen patterns, an hour of each.
+"""Counts DNS changes for a flapping server, in thirteen patterns of one hour each.
 
 Run: ``python tests/bench/bench_flapping.py [WHEEL]``, also with the wheel of an older release. The
-schedule of checks and the rule for flaps run against a clock that is a number, so the result is
-always the same. The server refuses connections while it is away. When its process ends, that is
-noticed at once, as with http checks.
+check schedule and flap damping run in simulated time, so the result is deterministic. The server
+refuses connections while it is down. The exit of its process is detected at once, as with http
+checks.
 """
 
 from __future__ import annotations

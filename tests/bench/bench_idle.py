@@ -1,9 +1,9 @@
-"""What a small installation costs while nothing happens, beside a bare checker.
+"""Measures the cost of a small, idle installation, compared with a minimal checker.
 
     python tests/bench/bench_idle.py [--seconds S]
 
-All check the same 66 web servers by http every second, at the same time. The figures are processor
-time, kernel included, without BIND. Goals: one instance 2.5 %, three members 8 % of a core.
+All of them check the same 66 web servers by http every second, concurrently. The figures are CPU
+time, including the kernel but not BIND. Goals: one instance 2.5 %, three members 8 % of a core.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the journal costs with 10,000 endpoints and five agents that report every second.
+"""Measures the journal's cost with 10,000 endpoints and five agents that report every second.
 
 Run: ``python -m tests.bench.bench_journal``. Reported, not asserted. Goal: 2 % of a core.
 """

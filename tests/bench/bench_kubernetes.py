@@ -1,9 +1,9 @@
-"""How fast a replica takes over from one that died or left, beside the Lease that it waits for.
+"""Measures takeover after a replica is killed or stopped, compared with the Lease duration.
 
-Run: ``python tests/bench/bench_kubernetes.py [rounds]``. Reported, not asserted. Goals: after
-kill -9 within the lease duration + 1 s, after SIGTERM within 1 s, each from the signal to the log
-line by which the heir may write; ready within 0.5 s. Needs kube-apiserver and etcd on the PATH.
-The time of a bare request to the API server is shown for comparison.
+Run: ``python tests/bench/bench_kubernetes.py [rounds]``. Reported, not asserted. Goals: after kill
+-9 within the lease duration + 1 s, after SIGTERM within 1 s, each from the signal until the
+successor logs that it may write; ready within 0.5 s. Needs kube-apiserver and etcd on the PATH. The
+time of a bare request to the API server is shown for comparison.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What 20,000 endpoints cost a whole process, each figure beside a bare baseline of the same run.
+"""Measures a daemon with 20,000 endpoints, each figure with a baseline from the same run.
 
 Run: ``python -m tests.bench.bench_limits [CASE]...``. Reported, not asserted.
 The endpoints are not checked (protocol none); `bench_prober.py` has the cost of checks.
@@ -9,9 +9,9 @@ The endpoints are not checked (protocol none); `bench_prober.py` has the cost of
 | names | one zone file with 5,000 new names of four addresses | 6 s |
 | both | 2,000 zone files, each with five new names of two addresses | 15 s |
 | refused | as ``names``, but one of them has an underscore, which the provider refuses | |
-| in these | a death meanwhile; memory afterwards; a reload with one change | 0.5 s; 150 MB; 1 s |
+| in these | a failure meanwhile; memory afterwards; a reload with one change | 0.5 s; 150 MB; 1 s |
 | plan | ``dnslb plan`` before the first publication of ``zones`` | 6 s of CPU |
-| replay | ``dnslb replay`` of a day of ``zones``, a death every ten minutes | 5 s of CPU |
+| replay | ``dnslb replay`` of a day of ``zones``, a failure every ten minutes | 5 s of CPU |
 """
 
 from __future__ import annotations

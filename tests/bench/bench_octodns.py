@@ -1,4 +1,4 @@
-"""What the octoDNS bridge costs beside octoDNS itself, in zones of 10 and of 10,000 records.
+"""Measures the octoDNS bridge against octoDNS itself, in zones of 10 and of 10,000 records.
 
 Run: ``python tests/bench/bench_octodns.py``. Reported, not asserted. The zones are octodns-bind's
 at a real `named`; bare: the same class in this process, warm, one reading, or one reading and a

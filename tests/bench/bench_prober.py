@@ -1,16 +1,17 @@
-"""What the prober costs, beside the least that trio needs to make the same connections.
+"""Measures the prober, compared with the minimum that trio needs for the same connections.
 
     python tests/bench/bench_prober.py [--http|--held] [--seconds S] [--interval S] [--rates R ...]
 
-Rows: ``bare`` is one task that connects, waits until writable and closes, one after another, at
-the given rate; with ``--http`` it also sends a request and reads the answer. ``task`` starts a task
-with a time-out for each. ``epoll`` makes the same calls without trio, many at a time: nearly all of
-that is the kernel. ``prober`` is dnslb's, with one endpoint a check (rate × interval of
-them), state, votes and reports included. Costs are processor time of this process, kernel included,
-per check. ``gap`` is between two starts of one endpoint, as a multiple of its interval. Targets are
-on loopback, served by one process of its own. With ``--http`` it closes each connection. With
-``--held`` it keeps them open, and each endpoint has an address of its own, so the prober holds a
-connection to each. Last comes what connections cost that are held, and all lost at once.
+``bare`` is one task that connects, waits until writable and closes, sequentially at the given rate;
+with ``--http`` it also sends a request and reads the response. ``task`` starts a task with a
+timeout for each check. ``epoll`` makes the same calls concurrently without trio, which is nearly
+all kernel time. ``prober`` is dnslb's, with one endpoint per check (rate × interval of them),
+including state, votes and reports. Costs are this process's CPU time per check, including the
+kernel. ``gap`` is the time between two checks of one endpoint, as a multiple of its interval.
+Targets are on loopback, served by a separate process. With ``--http`` it closes each connection.
+With ``--held`` it keeps them open, and each endpoint has its own address, so the prober keeps an
+idle connection to each. The last figures are the cost of idle connections, and of losing all of
+them at once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How many commands a cluster commits when many wait at once; beside it, what the disk takes.
+"""Measures a cluster's commit throughput with many concurrent commands, compared with the disk.
 
 Run: ``python tests/bench/bench_proposals.py``. Reported, not asserted. Three members in one
 process, streams in memory, stores on disk: each commit is a transaction at the leader and one at

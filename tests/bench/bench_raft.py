@@ -1,9 +1,10 @@
-"""How fast a cluster of three processes decides and takes over; beside it, what that rests on.
+"""Measures commit and takeover times of a three-process cluster, with their baselines.
 
-Run: ``python tests/bench/bench_raft.py [rounds]``. Reported, not asserted. Goals: kill -9 of the
-leader to a commit of the next one median 0.6 s, p99 1.0 s, and 0.15 s where the end of the stream
-gives it away; the first permitted write at most one lease (0.4 s) later; transfer 20 ms; commit
-p50 3 ms, p99 20 ms; verify_leader 1 ms; idle 1.5 % of a core and 60 MB a member.
+Run: ``python tests/bench/bench_raft.py [rounds]``. Reported, not asserted. Goals: from kill -9 of
+the leader to its successor's first commit, median 0.6 s and p99 1.0 s, or 0.15 s if the closed
+connection reveals the failure; the first permitted write at most one lease (0.4 s) later; transfer
+20 ms; commit p50 3 ms, p99 20 ms; verify_leader 1 ms; when idle, 1.5 % of a core and 60 MB per
+member.
 """
 
 from __future__ import annotations

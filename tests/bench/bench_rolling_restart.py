@@ -1,16 +1,16 @@
-"""A rolling restart of 200 web servers, one after the other: what dnslb makes of it.
+"""Measures how dnslb handles a rolling restart of 200 web servers.
 
 Run: ``python tests/bench/bench_rolling_restart.py [--minutes M]``, an hour by default. Each server
-restarts once in this time. It refuses connections for 0 to 3 s, which ends those that are open.
-Every second one is drained before, and cleared when it answers again, as a deployment does. The
-other settings are the defaults: a daemon with BIND, 20 names with 10 addresses each.
+restarts once in this time: it closes its connections, and refuses new ones for 0 to 3 s. Every
+second server is drained first, and cleared when it responds again, as in a deployment. The other
+settings are the defaults: a daemon with BIND, 20 names with 10 addresses each.
 
-Prints how long the addresses were missing in DNS after their servers answered again, in the first
-and in the last quarter of the run. Exits with 1 if a withdrawal was held, if a flap was counted, if
-an address was withdrawn whose server had not been restarted, if returns became slower, or if an
-address is missing at the end; then it shows what the agent said of the endpoints that flapped. The
-servers live in this process: where others take the processor from it, they really do not answer in
-time. In less than four minutes more addresses leave DNS than the guard allows.
+Prints how long addresses were missing from DNS after their servers recovered, in the first and last
+quarter of the run. Exits with 1 if a withdrawal was held, a flap was counted, an address was
+withdrawn without a restart, republishing became slower, or an address is missing at the end; it
+then shows the agent's reports for the endpoints that flapped. The servers run in this process, so
+they really do time out if it is starved of CPU. In a run of less than four minutes, the withdrawals
+exceed the guard's limit.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One server that many zones share: a restart, its death and its return, with a whole process.
+"""Measures a daemon restart, and the failure and recovery of a server that many zones share.
 
 Run: ``python tests/bench/bench_shared_server.py [file|bind] [ZONES]``. Reported, not asserted.
 Goals: the address is out of 1,000 zones within 3 s with BIND and 5 s with zone files, out of 10,000

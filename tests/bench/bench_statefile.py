@@ -1,4 +1,4 @@
-"""What it costs to make the state of a single instance durable; beside it, what the disk takes.
+"""Measures a durable write of a single instance's state, compared with the disk.
 
 Run: ``python tests/bench/bench_statefile.py``. Reported, not asserted. The floor is a write into
 blocks that a file has already, and its fdatasync; the rest is the thread that waits for it.

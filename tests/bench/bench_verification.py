@@ -1,4 +1,4 @@
-"""How soon the servers' answers are known: what asking takes beside the bare exchange.
+"""Measures the time to verify a change at the name servers, compared with a bare query.
 
 python -m tests.bench.bench_verification   real named servers on loopback, real clocks
 """

@@ -1,8 +1,8 @@
-"""What the zone file provider costs: one zone with 100,000 records, and 1,000 small ones.
+"""Measures the zone file provider on one zone of 100,000 records, and on 1,000 small zones.
 
-Run: ``python tests/bench/bench_zonefile.py [directory]``. Reported, not asserted. The
-baselines are `named-checkzone`, which reads the same file, and replacing files with the same syncs
-and no thought.
+Run: ``python tests/bench/bench_zonefile.py [directory]``. Reported, not asserted. The baselines are
+`named-checkzone`, which reads the same file, and replacing the files with the same syncs but no
+processing.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""What one pass of deciding costs with 100, 1,000 and 10,000 zones: it follows what changed.
+"""Measures one controller pass with 100, 1,000 and 10,000 zones; only changes should cost time.
 
 Run: ``python tests/bench/bench_zones.py [ZONES...]``. Reported, not asserted. Each zone has one
-name with an address of its own and one that all share. The baseline of the same run is the same
-pass with 100 zones: a ratio of 1 says that the others cost nothing. Other events wait for a pass;
-checks and other tasks run between its steps. Goal: no step above 50 ms.
+name with its own address and one that all zones share. The baseline is the same pass with 100
+zones: a ratio of 1 means that the other zones cost nothing. Other events wait for a pass; checks
+and other tasks run between its steps. Goal: no step above 50 ms.
 """
 
 from __future__ import annotations

@@ -1,11 +1,10 @@
-"""What each verb says to a command line: help, mistakes and exit codes, held against approved/.
+"""Compares each command's help, errors and exit codes with the files in approved/.
 
-The files have the command lines, too: add one with ``$`` before it, and `DNSLB_GOLDEN=write` fills
-in what it says. A changed answer is committed only by whoever can explain the difference. Lines
-with ``!`` go to standard error. What stands above the first command line is the configuration
-``dnslb.toml`` for that file.
+The files also contain the command lines: add one after a ``$``, and `DNSLB_GOLDEN=write` fills in
+its output. Commit a changed output only if you can explain the difference. Lines with ``!`` go to
+standard error. The text above the first command line is that file's ``dnslb.toml``.
 
-No command line here may get as far as the network.
+No command line here may reach the network.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The dispatcher: verbs, help, version; and that every error is a sentence and exit code 1."""
+"""Command dispatch, help and version; every error prints one message and exits with 1."""
 
 from __future__ import annotations
 

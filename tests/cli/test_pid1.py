@@ -1,4 +1,4 @@
-"""As process 1 of a container: signals arrive, the exit code is told, and orphans are reaped."""
+"""As PID 1 in a container, dnslb forwards signals, passes on the exit code and reaps orphans."""
 
 from __future__ import annotations
 

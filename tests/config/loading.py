@@ -1,6 +1,6 @@
-"""Loading configurations in tests: from a text, arguments and an environment, to what comes out.
+"""Loads a configuration from a text, arguments and an environment.
 
-Not a test. Nothing of the machine's own environment gets in.
+The machine's own environment is never used.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Loading as a whole: precedence, defaults, all mistakes at once, and what a `Config` becomes."""
+"""Loading a whole configuration: precedence, defaults, collected errors and derived values."""
 
 from __future__ import annotations
 

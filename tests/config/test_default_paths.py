@@ -1,4 +1,4 @@
-"""Sockets and state go to the first place of a short list that can be used."""
+"""The socket and the state directory default to the first usable path of a short list."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever is given, there is a `Config` or a list of sentences; and no secret in the latter."""
+"""Any input yields a `Config` or a list of error messages that contain no secret."""
 
 from __future__ import annotations
 

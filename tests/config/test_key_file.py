@@ -1,4 +1,4 @@
-"""Files with secrets: the TSIG key is read with the configuration; who can read them is told."""
+"""The TSIG key file is read with the configuration, and loose permissions are reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tables ``[provider.NAME]``. Zones that several of them keep: `test_config_views.py`."""
+"""The ``[provider.NAME]`` tables. For shared zones, see `tables/test_split_horizon.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The reference and the help, held against the table of flags; run as a program, writes the former.
+"""The reference and the help match the flag table. Run this module to regenerate the reference.
 
 python -m tests.config.test_reference
 """

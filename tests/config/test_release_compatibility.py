@@ -1,4 +1,4 @@
-"""A configuration that was written for release 0.1.0, with all of its keys, is taken as it is."""
+"""A configuration for release 0.1.0, with all of its keys, is accepted unchanged."""
 
 from __future__ import annotations
 

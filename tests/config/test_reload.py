@@ -1,4 +1,4 @@
-"""Which differences between two configurations wait for a restart, and that the rest do not."""
+"""Which configuration changes need a restart, and which take effect on reload."""
 
 from __future__ import annotations
 

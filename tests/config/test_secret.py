@@ -1,4 +1,4 @@
-"""A secret is given out by `reveal` alone; no sentence about a wrong one holds it."""
+"""Only `reveal` returns a secret, and no error message contains one."""
 
 from __future__ import annotations
 

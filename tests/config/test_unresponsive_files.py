@@ -1,4 +1,4 @@
-"""Files that never answer are mistakes like others: named with their place, in a bounded time."""
+"""A file whose read hangs is reported as a configuration error, within a bounded time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must hold between several values: each rule with what breaks it and what keeps it."""
+"""The rules that span several configuration values, each with invalid and valid examples."""
 
 from __future__ import annotations
 

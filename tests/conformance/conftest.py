@@ -1,4 +1,4 @@
-"""What the conformance suites of parts need from elsewhere."""
+"""Fixtures that the conformance suites import from other directories."""
 
 from tests.system.named import named
 from tests.system.octodns_workers import loaded_workers

@@ -1,4 +1,4 @@
-"""What the controller and every provider keep together: writes converge, and routine work is paced.
+"""The convergence suite: with every provider, writes converge and routine work is paced.
 
 The controller runs in simulated time, and its reads and writes go to the provider of a bench.
 """

@@ -1,7 +1,7 @@
-"""What every fence keeps, however it stores the marker, and whatever compares it.
+"""The conformance suite for fencing, independent of how the marker is stored and compared.
 
-Not a test module: an implementation derives a class from `FenceSuite` and gives it a fixture
-``bench`` as `provider.ProviderSuite` wants it, whose zone example.org holds the marker `TOKEN`.
+A provider's test class derives from `FenceSuite`, with the same fixture ``bench`` as for
+`provider.ProviderSuite`. Its zone example.org must hold the marker `TOKEN`.
 """
 
 from __future__ import annotations

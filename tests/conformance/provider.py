@@ -1,8 +1,8 @@
-"""What every provider keeps, whatever it writes to.
+"""The conformance suite that every provider must pass.
 
-Not a test module: an implementation derives a class from `ProviderSuite` and gives it a fixture
-``bench``. The zone example.org is to hold RECORDS and something foreign; sub.example.org a zone
-of its own. Where a bench cannot do something at all, it does not belong behind this port.
+A provider's test class derives from `ProviderSuite` and supplies a fixture ``bench``. The zone
+example.org must hold RECORDS and some unmanaged records, and sub.example.org must be a separate
+zone. A backend that cannot support one of these operations is not suitable as a provider.
 """
 
 from __future__ import annotations

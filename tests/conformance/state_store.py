@@ -1,6 +1,6 @@
-"""What every state store keeps: durable or not in force, in order, and older by the time gone.
+"""The conformance suite for state stores: changes are durable and ordered, and age in downtime.
 
-A bench opens stores on one ground, one after the other, as restarts do.
+A bench opens successive stores on the same storage, as restarts do.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Writes converge with every provider, and none of them ends a wildcard's answers unasked."""
+"""Writes converge with every provider, and none overrides a wildcard without approval."""
 
 from __future__ import annotations
 

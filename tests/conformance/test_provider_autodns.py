@@ -1,4 +1,4 @@
-"""The AutoDNS provider keeps what every provider keeps, over real sockets, by a mock clock."""
+"""The AutoDNS provider passes the conformance suites, over real sockets and on a mock clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Zone files keep what every provider keeps."""
+"""The zone file provider passes the conformance suites."""
 
 from __future__ import annotations
 

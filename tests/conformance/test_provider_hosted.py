@@ -1,6 +1,6 @@
 """The octoDNS classes of four hosted services pass the suite, against doubles of their APIs.
 
-By default this runs what a class or its adapter can spoil; --long runs all of it.
+By default, only the tests that depend on the class or its adapter run; --long runs all.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The in-memory provider keeps what every provider keeps."""
+"""The in-memory provider passes the conformance suites."""
 
 from __future__ import annotations
 

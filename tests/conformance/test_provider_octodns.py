@@ -1,7 +1,7 @@
-"""The octoDNS bridge keeps what every provider keeps: with zones in YAML, and with a real BIND.
+"""The octoDNS bridge passes the conformance suites, with YAML zones and with a real BIND.
 
-Each pass is a process. What does not depend on the class (where a zone is found,
-what a plan may say, who may take the marker) is tried with YAML alone; --long tries all with BIND.
+Each pass starts a process. Tests that do not depend on the class (zone lookup, plan validation,
+taking the marker) run only with YAML; --long also runs them with BIND.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A real BIND, updated by RFC 2136, keeps what every provider keeps."""
+"""The RFC 2136 provider passes the conformance suites, against a real BIND."""
 
 from __future__ import annotations
 

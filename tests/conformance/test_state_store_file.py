@@ -1,4 +1,4 @@
-"""The state file keeps what every state store keeps."""
+"""The state file passes the conformance suite for state stores."""
 
 from __future__ import annotations
 

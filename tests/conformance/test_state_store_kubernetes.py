@@ -1,4 +1,4 @@
-"""The ConfigMap beside the Lease keeps what every state store keeps."""
+"""The ConfigMap store passes the conformance suite for state stores."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a cluster agrees on is kept as every state store keeps it; here by one member, or two."""
+"""The Raft store passes the conformance suite for state stores, with one member and with two."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the daemon says that orders would do, without a daemon."""
+"""Computes the daemon's command previews without running a daemon."""
 
 from __future__ import annotations
 

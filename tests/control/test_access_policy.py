@@ -1,4 +1,4 @@
-"""Who may ask what over the network, role by role."""
+"""Which requests each role may make over the network."""
 
 from __future__ import annotations
 

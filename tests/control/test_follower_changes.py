@@ -1,4 +1,4 @@
-"""A member that may not write shows the changes of the one that may."""
+"""A follower shows the changes that the leader made."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What only the instance that may write knows well: asked there, or marked as perhaps stale."""
+"""Requests that need the leader's data are forwarded to it, or marked as possibly stale."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The paths: what each answers, and what wrong requests are told. No sockets."""
+"""Each route's response to valid and invalid requests, tested without sockets."""
 
 from __future__ import annotations
 

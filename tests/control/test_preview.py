@@ -1,4 +1,4 @@
-"""What orders would do, held against golden/previews.txt: `DNSLB_GOLDEN=write` writes it anew."""
+"""Compares command previews with golden/previews.txt; `DNSLB_GOLDEN=write` regenerates it."""
 
 from __future__ import annotations
 

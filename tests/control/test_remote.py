@@ -1,4 +1,4 @@
-"""The control API at a shared port: who comes over the network harms nobody else."""
+"""On a shared port, a remote client of the control API cannot affect other clients."""
 
 from __future__ import annotations
 

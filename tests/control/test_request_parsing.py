@@ -1,4 +1,4 @@
-"""Bodies and queries: taken whole, or refused with a sentence that names the key."""
+"""Request bodies and queries are accepted whole, or rejected with an error that names the key."""
 
 from __future__ import annotations
 

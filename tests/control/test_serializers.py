@@ -1,4 +1,4 @@
-"""The contract's shapes, and how ages and votes get into them."""
+"""The control API's JSON shapes, including ages and votes."""
 
 from __future__ import annotations
 

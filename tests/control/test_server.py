@@ -1,4 +1,4 @@
-"""The control socket as a daemon opens it: real sockets, real clients, real processes."""
+"""The daemon's control socket, with real sockets, clients and processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The watch stream: whatever happens in whatever order, a reader's picture becomes the newest."""
+"""A reader of the watch stream converges on the latest state, whatever the order of events."""
 
 from __future__ import annotations
 

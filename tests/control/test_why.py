@@ -1,4 +1,4 @@
-"""Why, now and then: what is told of the past is what is still known of it."""
+"""`why` for the present and for a past time reports only what is still known."""
 
 from __future__ import annotations
 

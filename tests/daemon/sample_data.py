@@ -1,4 +1,4 @@
-"""Values that the daemon's tests share: a plan, a lease, a report, and a box for events."""
+"""Sample values for the daemon's tests: a plan, a lease, a report and an event collector."""
 
 from __future__ import annotations
 

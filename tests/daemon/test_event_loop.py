@@ -1,4 +1,4 @@
-"""The loop between the controller and those who carry out what it decides."""
+"""The event loop that connects the controller to the workers that execute its actions."""
 
 from __future__ import annotations
 

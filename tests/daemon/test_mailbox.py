@@ -1,4 +1,4 @@
-"""The mailbox: what is coalesced, what is never dropped, and that it cannot grow."""
+"""The mailbox coalesces some events, never drops others, and is bounded."""
 
 from __future__ import annotations
 

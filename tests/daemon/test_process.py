@@ -1,4 +1,4 @@
-"""A process that is told to stop ends, also when its event loop hangs or nobody reads its log."""
+"""A process exits on a stop signal, even if its event loop hangs or its log is not being read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From the name of a provider to the provider and all that belongs to it."""
+"""Building a provider and its related objects from the provider's name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The raft address as a daemon opens it: members by their certificates, people by their roles."""
+"""The Raft listener authenticates members by certificate, and operators by role."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members' streams through the raft address: the door and the wire together, with real TLS."""
+"""The Raft listener and the transport together carry members' streams over real TLS."""
 
 from __future__ import annotations
 

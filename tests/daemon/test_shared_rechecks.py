@@ -1,4 +1,4 @@
-"""Agents tell each other what fails: an endpoint that dies is found by the first that looks."""
+"""Agents share failures, so all of them recheck an endpoint as soon as one sees it fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `systemctl status` shows of a daemon: one line, the worst first; and when it is ready."""
+"""The status line for `systemctl status`, worst problem first, and the readiness notification."""
 
 from __future__ import annotations
 

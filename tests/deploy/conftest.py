@@ -1,4 +1,4 @@
-"""Fixtures of the deployment's tests."""
+"""Fixtures of the deployment tests."""
 
 from __future__ import annotations
 

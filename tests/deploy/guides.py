@@ -1,6 +1,6 @@
-"""The commands of a guide, run as written: bash runs them, with programs that the test stands for.
+"""Runs a guide's commands in bash as written, with some programs replaced by the test.
 
-``kubectl``, ``helm`` and others call the test over a socket; what they name happens there.
+``kubectl``, ``helm`` and others are stubs that call the test over a socket.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Debian hosts in a network of their own, on which the commands of a guide run as written.
+"""Debian hosts in a private network, on which a guide's commands run as written.
 
-Each boots systemd in a container, with this machine's /usr, so what a unit forbids is forbidden.
-Programs that would need other machines have stand-ins in /stand-ins, first in PATH.
+Each boots systemd in a container with this machine's /usr, so a unit's restrictions are enforced.
+Programs that would need other machines have stubs in /stand-ins, which is first in PATH.
 """
 
 from __future__ import annotations

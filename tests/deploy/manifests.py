@@ -1,6 +1,6 @@
-"""Kubernetes objects as the files of docs/deploy make them: by kustomize, and by helm.
+"""Renders the Kubernetes objects of docs/deploy with kustomize and helm.
 
-Also what a kubelet makes of a pod: its command line, its variables, its mounts.
+Also derives a pod's command line, environment and mounts, as a kubelet does.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Pods that run: sealed roots with what a manifest mounts, each with an address of its own."""
+"""Runs pods as sandboxes, each with its manifest's mounts and its own address."""
 
 from __future__ import annotations
 

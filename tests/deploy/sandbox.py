@@ -1,10 +1,10 @@
-"""A root of its own, in which a process sees what a unit or a container would give it.
+"""A sandbox in which a process sees what a systemd unit or a container would give it.
 
-The file system is read-only but for the directories that are named; the network is a loopback of
-its own, with any addresses and names. The paths are those of the deployment files, so that command
-lines run exactly as they stand. Needs root, who alone may make such namespaces.
+The file system is read-only except for the named directories. The network is a private loopback
+interface with arbitrary addresses and names. The paths are those of the deployment files, so that
+their command lines run unchanged. Creating the namespaces needs root.
 
-Not a container runtime, and not systemd: what both restrict beyond this is not tried here.
+Any further restrictions of a container runtime or of systemd are not tested here.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Stands where systemd stands: hands out a NOTIFY_SOCKET, and reads what is told there.
+"""A fake systemd that provides a NOTIFY_SOCKET and records its notifications.
 
-It reads all the time, as systemd does: Linux keeps only ten messages, and more are lost.
+It reads continuously, as systemd does, because Linux queues only ten messages.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""The guide for a cluster: its commands run as written, on hosts with the addresses that it names.
+"""Runs the cluster guide's commands as written, on hosts with the addresses that it names.
 
-One of the hosts ran dnslb alone before."""
+One of the hosts starts as a single instance.
+"""
 
 from __future__ import annotations
 

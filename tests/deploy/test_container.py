@@ -1,4 +1,4 @@
-"""The Containerfile: judged, its entry point run as it says, and built where that can be."""
+"""Lints the Containerfile, runs its entry point, and builds the image where that is possible."""
 
 from __future__ import annotations
 

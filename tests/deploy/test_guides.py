@@ -1,4 +1,4 @@
-"""The guides of docs/deploy, run from the first command to the last as somebody would copy them."""
+"""Runs the guides in docs/deploy from the first command to the last, as a reader would."""
 
 from __future__ import annotations
 

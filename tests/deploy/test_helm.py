@@ -1,4 +1,4 @@
-"""The chart: what it renders is what the plain manifests say, and every value does what it says."""
+"""The Helm chart renders the same objects as the plain manifests, and each value works."""
 
 from __future__ import annotations
 

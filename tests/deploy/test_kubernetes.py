@@ -1,4 +1,4 @@
-"""The manifests as written: against a real API server, and what pods may do."""
+"""The manifests against a real API server, and the permissions of their pods."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Alerts and dashboard: judged by promtool, and held against the metrics that there are."""
+"""The alert rules pass promtool, and they and the dashboard use only metrics that exist."""
 
 from __future__ import annotations
 

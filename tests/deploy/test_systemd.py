@@ -1,4 +1,4 @@
-"""The units: systemd's own judgement of them, and what they let dnslb do."""
+"""The units pass systemd's verification, and allow dnslb to do its work."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The guide for systemd: its commands run as written, on hosts with the addresses that it names.
+"""Runs the systemd guide's commands as written, on hosts with the addresses that it names.
 
-Then its three members are upgraded, as the page about that says."""
+Its three members are then upgraded, following the upgrade guide.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""Backup, restore, upgrade and the way back: the commands of the page, on a host whose single
-instance was made by the guide for systemd."""
+"""Runs the upgrade guide's backup, restore, upgrade and rollback on a single instance that was
+installed by the systemd guide.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A unit file of systemd with its drop-ins, as far as tests must read it.
+"""A minimal parser for a systemd unit file and its drop-ins.
 
-Not a judge of the file: that is `systemd-analyze verify`.
+It does not validate the file; `systemd-analyze verify` does.
 """
 
 from __future__ import annotations

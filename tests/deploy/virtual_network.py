@@ -1,6 +1,6 @@
-"""A network for several sealed roots: each with an address of its own, as pods have.
+"""A network that gives each of several sandboxes its own address, as pods have.
 
-A bridge in a namespace of its own; whoever looks from there stands where a kubelet stands.
+It is a bridge in its own namespace, from which a test sees the pods as a kubelet does.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the tests over the network share: the program, and a member that it can reach."""
+"""Fixtures of the network tests: a dnslbctl runner, and a member that it can reach."""
 
 from __future__ import annotations
 

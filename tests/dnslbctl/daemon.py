@@ -1,6 +1,6 @@
-"""A daemon for dnslbctl to talk to: the real control server over pictures that a test sets.
+"""A fake daemon for dnslbctl: the real control server, over a status that the test sets.
 
-It runs in a thread of its own, since dnslbctl blocks; the tests beside it are plain functions.
+It runs in its own thread because dnslbctl blocks, so the tests are plain functions.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Members of a cluster on real sockets: the shared port, TLS, and the control API behind both.
+"""Fake cluster members on real sockets, with the shared port, TLS and the control API.
 
-What stands behind the API is a picture that a test sets; the peers' protocol is hung up on.
-Each member runs in a thread of its own, since dnslbctl blocks.
+The API serves a status that the test sets, and Raft connections are closed. Each member runs in its
+own thread, because dnslbctl blocks.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Daemons for the approved pages of the verbs: with something of everything that a page can say.
+"""Sample daemon states for the golden pages, covering everything that a page can show.
 
-Nothing here is decided by the controller; it is what the daemon could show.
+The values are plausible, but were not computed by the controller.
 """
 
 from __future__ import annotations

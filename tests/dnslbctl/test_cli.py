@@ -1,4 +1,4 @@
-"""The words of the command line: understood as the contract says, or refused with a sentence."""
+"""Command lines are parsed as documented, or rejected with one clear error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client: an answer is whole or an error, whatever is at the other end of the socket."""
+"""The client returns a complete response or raises an error, whatever the peer sends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Completion: the scripts are sound, and bash really completes."""
+"""The completion scripts are valid, and work in a real bash."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whom dnslbctl asks over the network, where answers send it, and whom it does not believe."""
+"""Which members dnslbctl contacts, which redirects it follows, and which it does not trust."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people type for a name, an address or a choice of endpoints, and what they get."""
+"""How arguments select load balancers, addresses and endpoints."""
 
 from __future__ import annotations
 

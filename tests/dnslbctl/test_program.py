@@ -1,4 +1,4 @@
-"""The whole program: what it prints where, its exit codes, pipes and terminals."""
+"""dnslbctl as a program: its output streams and exit codes, with pipes and terminals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The reference says what the program knows: no verb, option, path or key is missing."""
+"""The reference lists every command, option, route and key."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A strict stand-in for the Go healthd, after the documented facts of its protocol.
+"""A strict double of the Go healthd, based on the documented protocol.
 
-It knows the legacy form alone, takes nothing that differs from what the Go healthagent would
-send, and remembers what it took. What it refuses, it also remembers: tests look at both.
+It supports only the legacy format, and accepts only what the Go healthagent would send. It records
+both accepted and rejected requests.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A monitor list in memory, with a writer beside the one under test."""
+"""An in-memory monitor list, with a second writer besides the one under test."""
 
 from __future__ import annotations
 

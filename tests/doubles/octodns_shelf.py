@@ -1,8 +1,7 @@
-"""An octoDNS provider class of our own: one zone in a JSON file, and every way to go wrong.
+"""An octoDNS provider class for tests, which keeps one zone in a JSON file and injects faults.
 
-Strict where it can be: it does per RRset what its plan says. ``fault`` names what it does wrong,
-or, like many, in a way of its own; several are joined by "+". Each is something that a real class
-does or can do. It also notes in a file beside which calls it got.
+It applies its plan RRset by RRset. ``fault`` names its faults or quirks, joined by "+"; a real
+class has or could have each of them. It logs its calls in a neighbouring file.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A daemon that is only shown: hand-made pictures of it, and the ports that show them.
+"""A fake daemon state for tests of the control API and its clients.
 
-`lb`, `ep` and `picture` make values that are plausible, not decided: nothing here is the
-controller. `LoadBalancerLine` satisfies the ports `Operations` and `Cluster`.
+`lb`, `ep` and `picture` build plausible values without running the controller. `Shown` implements
+the ports `Operations` and `Cluster`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Certificates for tests: authorities on disk, as PEM files that `dnslb.net.tls` reads."""
+"""Certificate authorities for tests, as PEM files that `dnslb.net.tls` reads."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Something between a client and a server: it passes on, delays, holds back, lies, or is away.
+"""A TCP proxy that forwards, delays, stalls, returns false responses or refuses connections.
 
-Works in the trio loop of the test. ``mode`` says what becomes of connections and bytes from now on:
-"pass"; "hold": bytes are taken and never passed on; "lie": what `LIES` holds is answered to the
-next request, and the connection closed; "refuse": it listens no more and cuts off what is open.
+It runs in the test's trio loop. ``mode`` sets its behaviour from then on: "pass" forwards; "hold"
+accepts bytes and never forwards them; "lie" responds to the next request from `LIES` and closes the
+connection; "refuse" stops listening and closes open connections.
 """
 
 from __future__ import annotations

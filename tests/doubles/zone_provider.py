@@ -1,6 +1,6 @@
-"""A provider that does what the test tells it to: waits, fails, counts, records the order.
+"""A scripted provider that blocks or fails on demand, and records its calls in order.
 
-Unlike `memory_provider` it keeps no records; it is for those who call a provider.
+Unlike `memory_provider` it stores no records; it is for testing a provider's callers.
 """
 
 from __future__ import annotations

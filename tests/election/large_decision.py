@@ -1,4 +1,4 @@
-"""A decision that touches every name of a large installation, for tests of what stores it."""
+"""A decision that touches every name of a large installation, for tests of the state stores."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One instance alone: a lease without end, and a directory that only one process can hold."""
+"""A single instance holds an unlimited lease, and locks its state directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two slots in one file: at whichever byte the machine stops, the old value is there or the new."""
+"""After a crash at any byte, the two-slot file contains either the old or the new value."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The local state file: durable or not in force, never silently reset."""
+"""The local state file: a change takes effect only once durable, and it is never silently reset."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""What earlier releases stored opens whole, and what this one adds survives beside it.
+"""State from earlier releases opens completely, and this release's additions survive beside it.
 
-Each directory in `stored` was written by that release: by a singleton and by a raft member that
-drained an endpoint, and by its codec for the ConfigMap. With 0.2.0, an endpoint has also died that
-returns only when a person approves it, and then the name was paused.
+Each directory in `stored` was written by that release: by a singleton and by a Raft member that
+drained an endpoint, and by its ConfigMap codec. With 0.2.0, an endpoint with manual failback also
+failed, and the name was then paused.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Stand-ins for the parts of dnslb that use epoll or threads, which need real time."""
+"""Doubles for the parts of dnslb that use epoll or threads, which need real time."""
 
 from __future__ import annotations
 

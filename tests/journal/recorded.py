@@ -1,4 +1,4 @@
-"""Worlds whose controllers are recorded into a journal, as `JournalRecorder` does it, at once."""
+"""A test `World` whose controller is recorded into a journal, as `JournalRecorder` would do."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the members of a cluster know of the past together, while one of them does not run."""
+"""The history that a cluster's members provide together, while one of them is down."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How long noticing a failure and writing DNS take."""
+"""The time to detect a failure, and the time to update DNS."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Questions about the past: before a restart, within an outage, and where nobody knows."""
+"""History queries across a restart, within an outage, and for periods without data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recording beside the daemon's work: what trouble with the disk does, and does not do."""
+"""Disk errors while recording the journal do not disturb the daemon."""
 
 from __future__ import annotations
 

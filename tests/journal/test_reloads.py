@@ -1,4 +1,4 @@
-"""Whatever configuration followed on which other one, every question about the past is answered."""
+"""History queries work after any sequence of configuration reloads."""
 
 from __future__ import annotations
 

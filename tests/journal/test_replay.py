@@ -1,4 +1,4 @@
-"""A controller that is told the same again decides the same, byte for byte."""
+"""Replaying a journal gives the same decisions, byte for byte."""
 
 from __future__ import annotations
 

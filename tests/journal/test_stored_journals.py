@@ -1,6 +1,6 @@
-"""Journals from the field: today's dnslb makes the changes of DNS that are expected of it.
+"""Replaying the journals in stored/ gives the expected DNS changes.
 
-`docs/internals/testing.md` says how to add one.
+`docs/internals/testing.md` explains how to add one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Certificates for tests: a CA by trustme, and what trustme cannot issue, by cryptography."""
+"""Test certificates, issued by trustme or, where it cannot, by cryptography."""
 
 from __future__ import annotations
 

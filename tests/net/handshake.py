@@ -1,4 +1,4 @@
-"""A TLS handshake over memory streams, and what each side says of it."""
+"""Runs a TLS handshake over memory streams, and returns each side's result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients for the HTTP server's tests: raw bytes on memory streams, nothing that helps them."""
+"""Raw clients on memory streams, for the HTTP server's tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The waits between attempts: their growth, their bounds, and luck's share."""
+"""Retry backoff: growth, limits and jitter."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who keeps a place and who loses it, when there are more guests than places."""
+"""Which connection is evicted when there are more clients than slots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Why nobody was reached, in words."""
+"""The messages for connection errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sockets that open, and sentences for those that cannot."""
+"""Opening listeners, and the error messages when that fails."""
 
 from __future__ import annotations
 

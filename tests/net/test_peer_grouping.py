@@ -1,4 +1,4 @@
-"""Whose connections are counted together."""
+"""Which connections count towards the same peer's limit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files of certificates that were copied or joined badly."""
+"""Diagnosis of PEM files that were copied or concatenated incorrectly."""
 
 from __future__ import annotations
 

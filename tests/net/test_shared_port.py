@@ -1,4 +1,4 @@
-"""One port, two protocols: what the first byte decides, and what those get who send none."""
+"""The first byte selects the protocol on a shared port, and clients that send none time out."""
 
 from __future__ import annotations
 

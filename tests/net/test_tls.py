@@ -1,4 +1,4 @@
-"""Contexts out of files, names out of certificates, and what is said when either fails."""
+"""Building TLS contexts from files, reading names from certificates, and the errors of both."""
 
 from __future__ import annotations
 

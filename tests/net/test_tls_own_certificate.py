@@ -1,4 +1,4 @@
-"""Our own certificate as our peers will see it."""
+"""Validation of our own certificate, as our peers will see it."""
 
 from __future__ import annotations
 

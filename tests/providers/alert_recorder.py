@@ -1,4 +1,4 @@
-"""Where a part under test puts its rows for people."""
+"""Records the alerts that the code under test raises."""
 
 from __future__ import annotations
 

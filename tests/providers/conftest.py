@@ -1,4 +1,4 @@
-"""Stages for the tests of providers; the pieces stand in the files beside."""
+"""Fixtures of the provider tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Set-ups of a real `named` in which a failover would fail though everything can be read."""
+"""Configurations of a real `named` in which reads succeed, but a failover would fail."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Recorded scenarios: commands and what the controller made of them, readable by an operator.
+"""Recorded scenarios: commands and the controller's output, readable by an operator.
 
-A file is a list of blocks: command lines, ``----``, the recorded output, a blank line. To record
-anew after a wanted change: ``DNSLB_RECORD=1 pytest tests/scenarios``, then explain the diff. The
-commands are the methods named ``do_*`` of `Play`.
+A file is a list of blocks: command lines, ``----``, the recorded output, a blank line. After an
+intended change, record them again with ``DNSLB_RECORD=1 pytest tests/scenarios``, then explain the
+diff. The commands are the methods named ``do_*`` of `Play`.
 """
 
 from __future__ import annotations

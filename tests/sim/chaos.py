@@ -1,4 +1,4 @@
-"""Trouble for a simulated cluster: everything that machines, networks and operators do, by seed."""
+"""Injects seeded machine faults, network faults and operator commands into a simulated cluster."""
 
 from __future__ import annotations
 

@@ -1,11 +1,10 @@
 """A whole cluster in one thread: real members on simulated disks, clocks and streams.
 
-Not a test: `chaos` makes trouble, `oracle` judges, `test_cluster` runs seeds. Everything is drawn
-from one seed, so a run repeats exactly. Messages cross as bytes, through the codec of the wire.
+`chaos` injects faults, `oracle` checks invariants, and `test_cluster` runs seeds. All randomness
+comes from one seed, so a run repeats exactly. Messages pass through the real wire codec.
 
-Law of the network: within a stream what arrives is in order (TCP), but it may be late, or end in
-the middle; what a partition swallows is gone. `Links.rude` breaks that law on purpose: it drops
-and doubles single messages.
+As in TCP, a stream's bytes arrive in order, but may be late or cut short, and a partition loses
+them. `Links.rude` deliberately goes further: it drops and duplicates single messages.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What must hold in every run: Raft's five properties, and one writer at a time by true time.
+"""The invariants of every run: Raft's five safety properties, and one writer at any real time.
 
-Shares no code with what it judges. It sees all members at once, which nobody in a cluster can.
+It shares no code with the product, and sees all members at once, which no member can.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Clusters in trouble, by seed: Raft's properties hold, and never do two members hold a lease.
+"""In seeded runs with faults, Raft's properties hold, and two members never hold the lease.
 
-A failure says how to repeat it.
+A failure prints how to repeat it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Monitors, lists and statuses as tests write them down, and bodies of every kind."""
+"""Builders for monitors, monitor lists, statuses and request bodies."""
 
 from __future__ import annotations
 

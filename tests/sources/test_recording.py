@@ -1,4 +1,4 @@
-"""Recordings alone: what a line says, and what is wrong with one in which words."""
+"""Parsing of recorded reports, and the error for each invalid line."""
 
 from __future__ import annotations
 

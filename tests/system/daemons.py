@@ -1,9 +1,9 @@
-"""Processes of dnslb, forked from one that has loaded it already: loading takes most of a start.
+"""Starts dnslb processes by forking a preloaded one, since imports take most of the startup time.
 
-Each is a process of its own: it can be killed, stopped and waited for, and shares nothing. What is
-only seen from the very start (the console script, what is loaded when) is tried without this.
+Each is a separate process, which can be killed, stopped and waited for. Tests of startup itself
+(the console script, lazy imports) do not use this module.
 
-A daemon has 20 s to stop here, not 5: on a busy machine it may need them.
+A daemon has 20 s to stop here instead of 5, because a busy machine may need them.
 """
 
 from __future__ import annotations

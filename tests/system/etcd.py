@@ -1,8 +1,7 @@
-"""A real etcd on loopback, in a directory of its own, for as long as a test lasts.
+"""A real etcd on loopback, in a temporary directory, for the duration of one test.
 
-Not a double: what it refuses is what etcd refuses. 3.5 is the last that serves both APIs, v2 only
-when told to. A conftest.py imports the fixture `etcd` from here; its tests are skipped if there is
-no etcd on the PATH.
+3.5 is the last release that serves both APIs, and v2 must be enabled. A conftest.py imports the
+fixture `etcd` from here; its tests are skipped if etcd is not on the PATH.
 """
 
 from __future__ import annotations

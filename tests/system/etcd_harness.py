@@ -1,4 +1,4 @@
-"""The etcd source at work against a real etcd, in this process: what it tells and shows."""
+"""Runs the etcd source in this process against a real etcd, and records its reports and alerts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real endpoints and a real daemon process, for tests that need the whole."""
+"""Real endpoints and a real daemon process, for end-to-end tests."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""A TCP proxy before a DNS server that can hold one update back, as a slow network would, or
-all messages, as a firewall would.
+"""A TCP proxy for a DNS server that can delay one update, or block all messages.
 
-Not a double of the server: every byte goes through to the real one, and comes back, sooner or
-later. Runs in threads, since the daemon before it and the server behind it are processes.
+Every byte eventually reaches the real server. The proxy runs in threads, because the daemon and the
+server are separate processes.
 """
 
 from __future__ import annotations

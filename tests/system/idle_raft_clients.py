@@ -1,6 +1,6 @@
-"""Anybody's connections to a raft port with TLS: hundreds that say nothing, or too little.
+"""Opens hundreds of unauthenticated, idle or incomplete connections to a Raft port with TLS.
 
-Not what they could say (`test_raft_hostile`): what they take from those who belong there.
+They test the exhaustion of connection slots; `test_raft_hostile` tests malformed input.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A real BIND on loopback, in a directory of its own, for as long as a test lasts.
+"""A real BIND on loopback, in a temporary directory, for the duration of one test.
 
-Not a double: what it refuses is what BIND refuses. A conftest.py imports the fixture `named` from
-here; tests/run installs BIND when it sees it, and where there is none its tests are skipped.
+A conftest.py imports the fixture `named` from here. tests/run installs BIND when it finds that
+fixture; without BIND, its tests are skipped.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
-"""A network of this test's own: hosts in namespaces, joined by a router that cuts what it is told.
+"""A private network for one test: hosts in namespaces, joined by a router that can drop traffic.
 
-Real interfaces and a real kernel, where nothing of this machine's network is touched: it is gone
-with the processes that live in it. Only for root; elsewhere its tests are skipped.
+It uses real interfaces without touching this machine's network, and disappears with its processes.
+It needs root; otherwise its tests are skipped.
 
-A cut is silent, as a broken network is: what is dropped is answered by nobody. It has a
-direction, and ends nothing by itself.
+A partition drops packets in one direction without any error, and closes no connection.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""octoDNS workers forked from a process that has loaded octoDNS: loading takes nearly all the time.
+"""Forks octoDNS workers from a preloaded process, since imports take nearly all of their time.
 
-For tests of what a worker does. Those of how one starts and ends start it as the daemon does.
+Tests of how a worker starts and stops do not use this; they start it as the daemon does.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Ports on loopback for servers that must be told theirs before they start.
+"""Allocates loopback ports for servers that need their port number before they start.
 
-A port that was asked of the kernel and given back can be taken by anybody at once. These lie
-below the range that the kernel gives out itself, and two test processes never share any.
+A port that the kernel assigned and that was closed again can be taken by any process. These ports
+lie below the kernel's ephemeral range, and two test processes never share one.
 """
 
 from __future__ import annotations

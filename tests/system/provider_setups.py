@@ -1,6 +1,6 @@
-"""Zones at real and pretended providers, with a configuration for each, for tests of the whole.
+"""Zones at real and fake providers, each with a configuration, for end-to-end tests.
 
-BIND is a real `named`; AutoDNS is the stand-in, on a loop of its own in a thread.
+BIND is a real `named`; AutoDNS is the double, on its own event loop in a thread.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Real members of a cluster: daemons on loopback, in directories of their own.
+"""Real cluster members: daemons on loopback, each in its own directory.
 
-Each has its built-in agent; ``publisher`` and ``lbs`` stand in the configuration of all, with the
-member's name in place of {member}.
+Each has its built-in agent. ``publisher`` and ``lbs`` are added to every configuration, with
+{member} replaced by the member's name.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
-"""Watches a name server from outside, as resolvers see it, while everything behind it dies.
+"""Queries a name server as resolvers do, and checks each response while members and endpoints fail.
 
-Not a check of how fast: what it holds against each answer is exact, whatever the machine's load.
+The checks do not depend on timing. Every response contains a healthy endpoint; an endpoint that has
+been published since it became healthy stays published; the marker never decreases; and each term
+has one writer.
 
 Law, for every single answer: an endpoint that lives is in it; whoever was in it since it lives
 does not leave it; the marker never goes back, and one term has one writer.

@@ -1,7 +1,7 @@
-"""A file system of a few megabytes that a test can fill: a tmpfs, seen by one member alone.
+"""A tmpfs of a few megabytes that a test can fill, visible to only one member.
 
-It is mounted in a namespace of its own, so that this machine's mounts stay as they are, and goes
-with the process that keeps it. Only for root; elsewhere its tests are skipped.
+It is mounted in a private namespace, which leaves this machine's mounts unchanged and disappears
+with its process. It needs root; otherwise its tests are skipped.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Three opinions over real mutual TLS: the built-in prober and two `dnslb agent` processes."""
+"""Three agents over real mutual TLS: the built-in prober and two `dnslb agent` processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The daemon as a process that publishes to a real named, through good days and rivals."""
+"""The daemon as a process with a real named: normal operation, and competing writers."""
 
 from __future__ import annotations
 

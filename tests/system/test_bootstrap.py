@@ -1,4 +1,4 @@
-"""Hosts that were set up with the files of ``dnslb cluster new`` begin a cluster together."""
+"""Hosts that were set up with the files of ``dnslb cluster new`` bootstrap a cluster together."""
 
 from __future__ import annotations
 

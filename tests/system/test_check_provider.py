@@ -1,4 +1,4 @@
-"""``dnslb check provider`` against a real BIND and the AutoDNS stand-in; the canary, too."""
+"""``dnslb check provider`` and its canary, against a real BIND and the AutoDNS double."""
 
 from __future__ import annotations
 

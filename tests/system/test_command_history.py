@@ -1,4 +1,4 @@
-"""The history checker accepts what an order of the commands explains, and nothing else."""
+"""The history checker accepts exactly the histories that some command ordering explains."""
 
 from __future__ import annotations
 

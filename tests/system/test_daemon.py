@@ -1,4 +1,4 @@
-"""The daemon as a process, with real endpoints and a zone file, through good and bad days."""
+"""The daemon as a process, with real endpoints and a zone file, with and without faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The demo as a newcomer runs it: its own process, plain output, everything gone afterwards."""
+"""The demo as a new user runs it: a separate process, plain output, and complete cleanup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An etcd of three members: one dies, the majority dies, and it comes back."""
+"""A three-member etcd in which one member fails, then the majority, and then all recover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The daemon with a real etcd: the original's own cases, mixed fleets, and etcd's bad days."""
+"""The daemon with a real etcd: the Go program's test cases, mixed fleets, and etcd failures."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """A mixed fleet: ours and Go's agents, through a Go healthd and etcd or straight to the daemon.
 
-Go's programs are played after the documented facts of their protocols; etcd, the daemon and our
-agents are real.
+The Go programs are simulated from their documented protocols; etcd, the daemon and our agents are
+real.
 """
 
 from __future__ import annotations

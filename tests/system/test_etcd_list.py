@@ -1,4 +1,4 @@
-"""The monitor list in a real etcd: which API it stands in, what is written, what is not."""
+"""The monitor list in a real etcd: which API stores it, and when it is written."""
 
 from __future__ import annotations
 

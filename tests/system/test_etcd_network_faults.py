@@ -1,4 +1,4 @@
-"""What stands between us and etcd: cuts, holds, delays and lies, and endpoints that fail."""
+"""Network faults between dnslb and etcd: disconnects, stalls, delays and false responses."""
 
 from __future__ import annotations
 

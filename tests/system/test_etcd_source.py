@@ -1,4 +1,4 @@
-"""The etcd source against a real etcd, by both of its APIs: found, seen, missed, gone."""
+"""The etcd source against a real etcd, with both APIs: new, changed, missed and deleted keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``dnslb adopt`` and ``dnslb fence reset`` against a real BIND and the AutoDNS stand-in."""
+"""``dnslb adopt`` and ``dnslb fence reset`` against a real BIND and the AutoDNS double."""
 
 from __future__ import annotations
 

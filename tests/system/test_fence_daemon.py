@@ -1,4 +1,4 @@
-"""A daemon whose zone's marker a person gives away or takes away: what it does, and what helps."""
+"""How a daemon reacts when the operator reassigns or removes its zone's marker, and recovers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``dnslb init`` beside a real `named`, and before one elsewhere, in a network of their own."""
+"""``dnslb init`` with a local and with a remote real `named`, in a private network."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The past of a daemon that was killed, asked from the one that runs now."""
+"""A restarted daemon reports the history of its killed predecessor."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Real replicas, a real API server, a real named: who writes, and what becomes of DNS.
+"""Real replicas with a real API server and named: which replica writes, and the effect on DNS.
 
-One fleet, since it is the processes that take the time. The observer holds every single answer
-against what may be in it, and the marker against going back.
+The tests share one fleet, because starting processes is slow. The observer validates every DNS
+response, and checks that the marker never decreases.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Real replicas while people and kubelets do what they do: tokens, edits, a state that is damaged.
+"""Real replicas under token rotation, manual edits and corrupt state.
 
-One fleet, since it is the processes that take the time.
+The tests share one fleet, because starting processes is slow.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What happens to an installation in a year: fifteen zones on a real named, one daemon, no restart.
+"""A year's events in one installation: fifteen zones on a real named, one daemon, no restart.
 
-All the while somebody asks for every name: none may ever be without an address that works.
+Every name is queried throughout, and must always have a working address.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The migration guide, followed to the letter: its configuration, its commands, in their order.
+"""Follows the migration guide exactly: its configuration, and its commands in their order.
 
-Where something is of the machine (places, ports, AutoDNS's address) the environment says so, and
-the commands stay as they stand. The Go program is seen by what it leaves: records at AutoDNS, a
-list and statuses in etcd.
+Machine-specific values (paths, ports, AutoDNS's address) come from the environment, so the commands
+run unchanged. The Go program is represented by its data: records at AutoDNS, and a monitor list and
+statuses in etcd.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A running daemon tells people what needs them."""
+"""A running daemon notifies the operator of alerts that need attention."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The test stages never give one port to two listeners."""
+"""The test harnesses never give one port to two listeners."""
 
 from __future__ import annotations
 

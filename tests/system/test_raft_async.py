@@ -1,4 +1,4 @@
-"""``--async``, ``await`` and ``forget`` as people type them, before real members."""
+"""``--async``, ``await`` and ``forget`` on the command line, against real members."""
 
 from __future__ import annotations
 

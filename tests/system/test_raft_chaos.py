@@ -1,7 +1,7 @@
-"""Members and endpoints die at random before a real named, and not one answer is wrong.
+"""Members and endpoints fail at random, and a real named never returns a wrong response.
 
-What is held against every answer stands in `raft_observer`; a seed repeats what is done when,
-as far as processes can.
+`raft_observer` defines the checks. A seed repeats the actions and their timing, as far as real
+processes allow.
 """
 
 from __future__ import annotations

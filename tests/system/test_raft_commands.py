@@ -1,4 +1,4 @@
-"""A cluster of real processes on one host, and what people do with it: as it is written."""
+"""The documented operator commands, on a cluster of real processes on one host."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Three real members with different files, a real named: what a leader's own file may change.
+"""Which changes a leader may make when three real members have different configurations.
 
-The members' built-in agents are the agents: a verdict needs two of them.
+Only the members' built-in agents vote, so a health state needs two of them.
 """
 
 from __future__ import annotations

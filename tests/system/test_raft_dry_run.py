@@ -1,4 +1,4 @@
-"""A member that is started as a dry run, among real members before a real named (rule 3.7)."""
+"""A member in dry-run mode, among real members and with a real named (rule 3.7)."""
 
 from __future__ import annotations
 

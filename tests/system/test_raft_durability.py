@@ -1,6 +1,6 @@
-"""Members die with decisions under way, at a restart, and at a full disk: none is lost.
+"""No acknowledged decision is lost when members are killed, restart or run out of disk space.
 
-Acknowledged is what dnslbctl was told is done. What was not acknowledged may be in force or not.
+A decision is acknowledged when dnslbctl reports success. Any other may or may not take effect.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Anybody's bytes on the raft port: the member goes on, and does not grow.
+"""Arbitrary bytes on the Raft port neither stop a member nor increase its memory.
 
-Without certificates, on loopback; what TLS keeps out stands in `test_raft_tls`.
+These tests use no certificates; `test_raft_tls` covers what TLS rejects.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""An hour of endpoints that come and go: what the members use levels off, and the leader stays."""
+"""During an hour of flapping endpoints, resource use levels off and the leader does not change."""
 
 from __future__ import annotations
 

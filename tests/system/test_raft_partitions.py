@@ -1,8 +1,8 @@
-"""Members in a network that breaks, each on a host of its own, with certificates and a real named.
+"""Network partitions between members on separate hosts, with certificates and a real named.
 
-What is held against every answer stands in `raft_observer`; who sent each write, named's log says.
-Endpoints have a host, too, which all members reach: where the network between members breaks, an
-agent that is cut off sees what the others see, and must not act on it.
+`raft_observer` checks every response, and named's log shows the sender of each write. All members
+can reach the endpoints' host, so a partitioned agent sees the same as the others, and must not act
+on it.
 """
 
 from __future__ import annotations

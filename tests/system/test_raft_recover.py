@@ -1,7 +1,6 @@
-"""A cluster of real processes that lost its quorum, or that somebody believed to have lost it.
+"""Recovery of a real cluster that lost its quorum, or that the operator believed had lost it.
 
-The others are alive here and go on by themselves: whatever becomes of two clusters where there
-was one, the zone has one writer.
+In the latter case the other members keep running. Even with two clusters, the zone has one writer.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a cluster goes through in its life: restarts in turn, a full disk, a damaged database."""
+"""A real cluster survives rolling restarts, a full disk and a corrupt database."""
 
 from __future__ import annotations
 

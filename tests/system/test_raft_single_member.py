@@ -1,4 +1,4 @@
-"""A cluster of one, whose directory was copied: its marker says which of the two may write."""
+"""If a single-member cluster is cloned, the marker decides which of the two may write."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Three real members, a real named: who writes, and what becomes of DNS when the leader goes.
+"""Three real members and a real named: which member writes, and DNS when the leader fails.
 
-The members' built-in agents are the agents: a verdict needs two of them.
+Only the members' built-in agents vote, so a health state needs two of them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A cluster with the certificates of ``dnslb pki``, and what it refuses: named, on both sides."""
+"""A cluster with the certificates of ``dnslb pki``; both sides report why a peer is refused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One daemon that keeps a zone in two places: outside in a file, and inside at a real named."""
+"""One daemon manages two views of a zone: the external in a file, the internal at a real named."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Today's daemon on what earlier releases left: nothing changes until something happens.
+"""The daemon starts on the state of earlier releases, and changes nothing without a cause.
 
-They published 192.0.2.2 and were told to drain 192.0.2.1. 0.2.0 was also told to pause the name,
-and its zone files were in another directory.
+They published 192.0.2.2, with 192.0.2.1 drained. In 0.2.0 the name was also paused, and the zone
+files were in another directory.
 """
 
 from __future__ import annotations

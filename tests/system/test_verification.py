@@ -1,4 +1,4 @@
-"""The closed loop: endpoints live and die, a real named answers, and the daemon knows when."""
+"""End to end: endpoints fail and recover, and the daemon verifies each change at a real named."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Zone files that a real named serves, and that other people and programs change as well."""
+"""Zone files that a real named serves, and that operators and other programs also edit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Waiting for real processes, none of which may end meanwhile; and which of them leads."""
+"""Waits for a condition while checking that no process has exited, and finds the leader."""
 
 from __future__ import annotations
 

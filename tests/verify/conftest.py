@@ -1,4 +1,4 @@
-"""A stage of servers in memory, its watch running; and real servers."""
+"""Fixtures of the verifier's tests: in-memory servers with a running verifier, and real servers."""
 
 from __future__ import annotations
 

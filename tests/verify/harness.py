@@ -1,6 +1,4 @@
-"""Servers in memory, and a watch over them, under a mock clock; what a real server does is tried
-with a real one (`test_named`).
-"""
+"""In-memory name servers and a verifier, on a mock clock. `test_named` uses real servers."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""A server on loopback that answers as a test says, by UDP and TCP; for what no well-behaved
-server does."""
+"""A scripted UDP and TCP name server on loopback, for responses that no correct server sends."""
 
 from __future__ import annotations
 

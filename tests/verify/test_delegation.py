@@ -1,4 +1,4 @@
-"""Zones as resolvers see them: delegated to others, or with signatures that have ended."""
+"""Zones as resolvers see them: delegated to other servers, or with expired signatures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One question over real sockets, and whatever may come back."""
+"""One DNS query over real sockets, with valid, invalid and missing responses."""
 
 from __future__ import annotations
 

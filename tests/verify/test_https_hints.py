@@ -1,4 +1,4 @@
-"""Dead addresses in HTTPS records, which browsers may connect to first."""
+"""Failed addresses in HTTPS records, which browsers may connect to first."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""Against real servers: a primary, a secondary that gets no NOTIFY, one that is down, one that
-refuses, and delegations that lead nowhere.
+"""The verifier against real servers: a primary, a secondary without NOTIFY, one that is down, one
+that refuses queries, and lame delegations.
 """
 
 from __future__ import annotations

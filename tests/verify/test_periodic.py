@@ -1,4 +1,4 @@
-"""What stood in DNS and is not answered any more is noticed, told, and forgotten again."""
+"""A published record that a server no longer returns raises an alert, which resolves later."""
 
 from __future__ import annotations
 

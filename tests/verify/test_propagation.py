@@ -1,4 +1,4 @@
-"""What is told of the servers, when, and how little they are asked for it."""
+"""What the verifier reports about propagation, when, and how few queries it needs."""
 
 from __future__ import annotations
 

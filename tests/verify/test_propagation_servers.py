@@ -1,4 +1,4 @@
-"""Whom a watch asks, and what it tells where somebody cannot be asked."""
+"""Which servers the verifier queries, and what it reports if one cannot be queried."""
 
 from __future__ import annotations
 

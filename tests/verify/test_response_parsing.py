@@ -1,4 +1,4 @@
-"""Which messages count as an answer, and what they say."""
+"""Which DNS messages count as a valid response, and how they are interpreted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which serial the servers of a zone answer, asked of a real BIND."""
+"""Querying a zone's serial from its servers, against a real BIND."""
 
 from __future__ import annotations
 

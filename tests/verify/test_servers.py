@@ -1,4 +1,4 @@
-"""Who has to answer for a zone: named, asked of the primary, or looked up."""
+"""Finding a zone's name servers: from the configuration, from the primary, or by lookup."""
 
 from __future__ import annotations
 

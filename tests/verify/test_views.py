@@ -1,5 +1,6 @@
-"""Servers with views, of which the TSIG key or our address chooses one: real ones, and, for what
-no well-behaved server does with a signed question, one that answers as a test says.
+"""Servers with views that are selected by TSIG key or source address.
+
+Real servers are used, and a scripted one for invalid responses to signed queries.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The least that checks web servers and answers the living ones: a baseline for measurements.
+"""A minimal health-checking DNS server, as a baseline for measurements.
 
-Run as a process of its own: ``bare_checker.py DNS_PORT WEB_PORT INTERVAL ADDRESS,ADDRESS,... ...``.
-A query whose id is N gets the living addresses of list N. One failed check is enough, and a check
-may take a second. Nothing is stored, signed or guarded.
+Run as a separate process: ``bare_checker.py DNS_PORT WEB_PORT INTERVAL ADDRESS,ADDRESS,... ...``. A
+query with ID N returns the healthy addresses of list N. One failed check withdraws an address, and
+a check may take a second. There is no stored state, signing or guard.
 """
 
 from __future__ import annotations

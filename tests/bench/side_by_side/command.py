@@ -1,7 +1,7 @@
 """Measures dnslb beside gdnsd and PowerDNS, which check the same endpoints at the same time.
 
 It installs nothing: a program that is not found is left out. Everything runs on loopback. As root,
-it runs in a network of its own, and also measures hosts that fall silent.
+it runs in its own network namespace, and also measures unreachable hosts.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Web servers that die in three ways, and return."""
+"""Web servers that fail in three ways, and recover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What was measured, as a table for people and as JSON for programs. Ratios come first."""
+"""Formats the measurements as a table and as JSON, with the ratios first."""
 
 from __future__ import annotations
 

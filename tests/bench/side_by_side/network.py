@@ -1,4 +1,4 @@
-"""A network of this process's own, in which hosts can fall silent. Loopback only; for root."""
+"""A private network namespace in which hosts can become unreachable. Loopback only; needs root."""
 
 from __future__ import annotations
 

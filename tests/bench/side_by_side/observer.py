@@ -1,8 +1,8 @@
-"""Holds what one program answers for one name against which endpoints live.
+"""Compares one program's DNS responses for one name with the endpoints that are up.
 
-Does no I/O and reads no clock. Addresses are known by their last octet. The caller tells when
-endpoints die and return; an `DnsVerifier` notes when the answers follow, and counts those that are
-wrong otherwise.
+Does no I/O and reads no clock. Addresses are identified by their last octet. The caller reports
+failures and recoveries; the observer records when the responses follow them, and counts responses
+that are otherwise wrong.
 """
 
 from __future__ import annotations

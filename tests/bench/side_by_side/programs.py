@@ -1,6 +1,6 @@
 """The programs that are measured, each with the settings that a user would write.
 
-All of them answer the same names with the same addresses, which they check by HTTP. They listen on
+All of them serve the same names with the same addresses, which they check by HTTP. They listen on
 loopback only, at high ports, without recursion, notifications and zone transfers.
 """
 

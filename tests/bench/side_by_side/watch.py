@@ -1,4 +1,4 @@
-"""Asks all programs for the same name at the same instants, and notes what they answer."""
+"""Queries all programs for the same name at the same instants, and records their responses."""
 
 from __future__ import annotations
 

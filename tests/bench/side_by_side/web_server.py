@@ -1,8 +1,8 @@
-"""A web server for measurements: answers each request with 200 and keeps the connection open.
+"""A web server for measurements that returns 200 and keeps the connection open.
 
-Run as a process of its own: ``web_server.py PORT ADDRESS...``. It begins to listen when its
-standard input says "open". After "close" it refuses connections, but keeps those that it has. It
-ends with its standard input.
+Run as a separate process: ``web_server.py PORT ADDRESS...``. It starts listening when it reads
+"open" on standard input. After "close" it refuses new connections, but keeps existing ones. It
+exits when standard input is closed.
 """
 
 from __future__ import annotations

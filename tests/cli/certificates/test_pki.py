@@ -1,4 +1,4 @@
-"""``dnslb pki``: what it makes is what OpenSSL and our own TLS accept, and nothing else is."""
+"""OpenSSL and dnslb's TLS code accept the certificates of ``dnslb pki``, and reject others."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""``dnslb check``: what it tries, and what it leaves alone.
+"""What ``dnslb check`` tests, and what it leaves untouched.
 
-What it says of a configuration stands in approved/check-*.txt.
+Its output for whole configurations is in tests/cli/approved/check-*.txt.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What `dnslb check provider` says without a server."""
+"""The output of `dnslb check provider`, tested without a server."""
 
 from __future__ import annotations
 

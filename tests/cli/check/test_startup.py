@@ -1,4 +1,4 @@
-"""``dnslb check`` refuses what would end the daemon at once, and leaves no trace of its trial."""
+"""``dnslb check`` rejects what would make the daemon fail at startup, and leaves nothing behind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ``dnslb init`` refuses, asks and writes, without any server."""
+"""The errors, prompts and generated files of ``dnslb init``, tested without a server."""
 
 from __future__ import annotations
 

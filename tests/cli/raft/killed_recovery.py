@@ -1,7 +1,7 @@
-"""``dnslb raft recover`` killed before each statement of its one transaction, and after it.
+"""Kills ``dnslb raft recover`` before each statement of its transaction, and after the commit.
 
-Not a test. ``python -m tests.cli.raft.killed_recovery RAFT-DIR``: makes RAFT-DIR-K from it for each
-K, and says for each K whether the process was killed. One process, which forks itself.
+Not a test. ``python -m tests.cli.raft.killed_recovery RAFT-DIR`` copies the directory to RAFT-DIR-K
+for each statement K, forks a recovery, and prints whether that process was killed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""``dnslb raft recover`` on real directories: what it says, refuses and does, and kill -9."""
+"""``dnslb raft recover`` on real directories: its output, refusals, effects and crash safety."""
 
 from __future__ import annotations
 

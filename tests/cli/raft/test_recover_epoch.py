@@ -1,4 +1,4 @@
-"""``dnslb raft recover`` and the markers of the zones: whose epoch the new cluster's is above."""
+"""``dnslb raft recover`` chooses an epoch above those in the zones' ownership markers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When `dnslb plan` has seen enough to tell."""
+"""When `dnslb plan` has enough health results to print a plan."""
 
 from __future__ import annotations
 

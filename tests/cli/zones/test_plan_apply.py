@@ -1,4 +1,4 @@
-"""`dnslb plan --apply`: the leader does what was shown, or nothing, and a sentence says why."""
+"""`dnslb plan --apply`: the leader applies exactly the plan shown, or refuses with a reason."""
 
 from __future__ import annotations
 

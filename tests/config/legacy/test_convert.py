@@ -1,4 +1,4 @@
-"""``dnslb config convert``: what is written is what `check` takes, and nothing is lost."""
+"""``dnslb config convert`` loses no setting, and its output passes `dnslb check`."""
 
 from __future__ import annotations
 

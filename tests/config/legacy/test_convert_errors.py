@@ -1,4 +1,6 @@
-"""What ``dnslb config convert`` refuses: mistakes with their lines, limits, and no secret shown."""
+"""``dnslb config convert`` reports errors with their lines, enforces limits and prints no
+secret.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Arguments as Go's flag package reads them, and the kinds of values."""
+"""Argument parsing that matches Go's flag package, and the value types."""
 
 from __future__ import annotations
 

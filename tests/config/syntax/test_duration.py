@@ -1,4 +1,4 @@
-"""Durations and percentages: what is read, what is refused, and that writing inverts reading."""
+"""Parsing and formatting of durations and percentages, including errors and round trips."""
 
 from __future__ import annotations
 

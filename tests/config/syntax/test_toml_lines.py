@@ -1,4 +1,4 @@
-"""The lines of keys, against known lines and against what `tomllib` reads."""
+"""Finding the line of a TOML key, checked against known lines and against `tomllib`."""
 
 from __future__ import annotations
 

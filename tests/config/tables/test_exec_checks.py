@@ -1,4 +1,4 @@
-"""Endpoints that a command checks, as they are configured."""
+"""The configuration of exec checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an http check sends and expects, as it is configured."""
+"""The configuration of an http check's request and expected response."""
 
 from __future__ import annotations
 

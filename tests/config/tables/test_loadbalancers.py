@@ -1,4 +1,4 @@
-"""Load balancers in their three forms, and every mistake in them with its place."""
+"""The three forms of a load balancer's configuration, and each error with its location."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table [notify]: each mistake is named at its place, and no secret with it."""
+"""Each error in the [notify] table is reported with its location, and without secrets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One zone at several providers: an address for each view, or the same ones at two services."""
+"""One zone at several providers: split-horizon views, or the same addresses at two services."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is counted of each endpoint, status by status."""
+"""The per-endpoint counters, over a sequence of statuses."""
 
 from __future__ import annotations
 

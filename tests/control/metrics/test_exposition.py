@@ -1,4 +1,4 @@
-"""The text format, held against the parser that Prometheus' own client ships."""
+"""The exposition format, checked with the parser of the official Prometheus client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which metrics there are: the original's by name, type and label, and ours."""
+"""The metric families: the Go program's, with the same names, types and labels, and our own."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The read-only port: alive as long as the loop turns, ready between start and stop."""
+"""The metrics port reports live while the event loop runs, and ready between start and stop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Certificates that end soon are one alert a day, until all agents see others."""
+"""Expiring endpoint certificates raise one alert a day, until all agents see renewed ones."""
 
 from __future__ import annotations
 

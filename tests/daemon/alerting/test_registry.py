@@ -1,4 +1,4 @@
-"""Rows beside the controller's: their age, their places, and that a change is told once."""
+"""The registry of alerts from outside the controller: ages, ordering and change notifications."""
 
 from __future__ import annotations
 

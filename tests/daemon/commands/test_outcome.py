@@ -1,4 +1,4 @@
-"""What an operator is told of a command: nothing that was so before it was given."""
+"""A command's reported outcome never describes the state before the command."""
 
 from __future__ import annotations
 

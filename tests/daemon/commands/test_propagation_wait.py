@@ -1,5 +1,4 @@
-"""When a server may be stopped, and when it is back: by what name servers answer, and resolvers
-remember."""
+"""Waiting for a drain or a restore to reach the name servers and to outlast resolver caches."""
 
 from __future__ import annotations
 

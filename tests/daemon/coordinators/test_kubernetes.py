@@ -1,4 +1,4 @@
-"""The coordinator of a replica, wired as its configuration says; nothing is asked of any server."""
+"""The Kubernetes coordinator is wired as configured. No test here contacts a server."""
 
 from __future__ import annotations
 

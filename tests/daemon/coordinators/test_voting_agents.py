@@ -1,4 +1,4 @@
-"""Voters as agents: who counts at once, and who after a full round."""
+"""Which Raft voters count as agents at once, and which only after a full round of checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is told to the controller about host names, SRV records and files, and what the rows say."""
+"""Discovery from host names, SRV records and files: the controller's events, and the alerts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who writes the monitor list, when, and what is done about somebody else who does."""
+"""Which instance writes the monitor list, when, and how it handles another writer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages arrive as the manual says, and its examples work as written."""
+"""Notifications are delivered as the manual describes, and its examples work as written."""
 
 from __future__ import annotations
 

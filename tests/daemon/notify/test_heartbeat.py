@@ -1,4 +1,4 @@
-"""Somebody else hears once a minute that dnslb works, and hears nothing when it does not."""
+"""The heartbeat is sent once a minute while dnslb works, and stops when it does not."""
 
 from __future__ import annotations
 

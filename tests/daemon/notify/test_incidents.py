@@ -1,4 +1,4 @@
-"""Whom is told what, and when: a burst is one message, and nobody is told twice."""
+"""When incidents are notified: a burst becomes one message, and nothing is sent twice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who tells people: the lease holder all that it shows, each instance what only it knows."""
+"""The lease holder notifies of all its alerts, and other instances only of their local ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log: a line for each record whatever stands in it, and no known secret."""
+"""Each log record is one line, whatever it contains, and known secrets are redacted."""
 
 from __future__ import annotations
 

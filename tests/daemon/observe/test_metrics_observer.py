@@ -1,4 +1,4 @@
-"""What the daemon measures as events pass by."""
+"""The metrics that the daemon derives from events."""
 
 from __future__ import annotations
 

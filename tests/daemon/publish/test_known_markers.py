@@ -1,4 +1,4 @@
-"""A marker that nobody knows is taken only when a person says so (`safety.md` 5.3)."""
+"""An unknown ownership marker is taken over only on the operator's command (`safety.md` 5.3)."""
 
 from __future__ import annotations
 

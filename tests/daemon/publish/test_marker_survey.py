@@ -1,4 +1,4 @@
-"""The newest epoch of our own that can be read, as far as there is time."""
+"""The time-limited search of the zones' markers for the highest epoch with our owner ID."""
 
 from __future__ import annotations
 

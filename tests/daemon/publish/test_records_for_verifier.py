@@ -1,4 +1,4 @@
-"""What name servers are asked for again and again."""
+"""Which records the verifier queries periodically."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Providers that keep the same zone, by intention or by mistake."""
+"""Several providers that manage the same zone, intentionally or by accident."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writers at rest before the leadership goes over, and a majority asked before each write."""
+"""Writes finish before a leadership transfer, and leadership is confirmed before each write."""
 
 from __future__ import annotations
 

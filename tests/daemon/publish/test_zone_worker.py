@@ -1,4 +1,4 @@
-"""Zone workers and the lease gate: what is sent, what is not, and how each end is told."""
+"""Zone workers write only with the lease, and report the outcome of each plan."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Zone workers and the marker: taken before what comes later, through the same gate as writes."""
+"""Zone workers take the ownership marker before later writes, and only with the lease."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A zone worker at work, on a bench where everything that it touches can be steered."""
+"""Runs a zone worker with a scripted provider, lease and clock."""
 
 from __future__ import annotations
 

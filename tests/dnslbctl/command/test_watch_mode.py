@@ -1,4 +1,4 @@
-"""``--watch``: what changes is shown again, through restarts of the daemon, until Ctrl-C."""
+"""``--watch`` redraws on every change, survives daemon restarts, and stops on Ctrl-C."""
 
 from __future__ import annotations
 

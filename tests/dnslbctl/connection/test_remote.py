@@ -1,4 +1,4 @@
-"""dnslbctl over the network, both ends together: real sockets, real TLS, real refusals."""
+"""dnslbctl and the control server together, over real sockets and TLS."""
 
 from __future__ import annotations
 

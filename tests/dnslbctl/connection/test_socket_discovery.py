@@ -1,4 +1,4 @@
-"""Which instance is meant: the one that runs, never a guess."""
+"""dnslbctl finds the socket of the running instance, and never guesses between several."""
 
 from __future__ import annotations
 

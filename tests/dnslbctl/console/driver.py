@@ -1,7 +1,7 @@
-"""The console under a test's hands: keys in, the screen as rows of text out.
+"""Drives the console in a test: sends keys, and returns the screen as lines of text.
 
-Textual runs on asyncio, so tests are plain functions that call `drive`. The clock stands still
-unless a test moves it.
+Textual runs on asyncio, so tests are plain functions that call `drive`. The clock is frozen unless
+a test advances it.
 """
 
 from __future__ import annotations

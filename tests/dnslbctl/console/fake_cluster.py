@@ -1,7 +1,7 @@
-"""A strict stand-in for a raft cluster behind the control server's port, by interfaces 5.
+"""A strict fake of a Raft cluster behind the control server's cluster port.
 
-It knows the words, their arguments and what is refused; it elects nobody. It refuses what the
-contract refuses, so that a console which asks for it is found out.
+It validates the commands and their arguments as the real cluster does, so that an invalid request
+from the console fails the test. It runs no elections.
 """
 
 from __future__ import annotations

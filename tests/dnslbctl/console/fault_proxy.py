@@ -1,6 +1,6 @@
-"""A way to a daemon that a test can cut, hold and mend: bytes in, bytes out, on asyncio.
+"""An asyncio proxy to a daemon, which a test can cut, stall and restore.
 
-It stands between the console and the real control server, so what travels is the real wire.
+It sits between the console and the real control server, so the real protocol is used.
 """
 
 from __future__ import annotations

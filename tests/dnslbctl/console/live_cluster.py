@@ -1,6 +1,6 @@
-"""A cluster as people run it: three members, BIND, five names and forty web servers, all real.
+"""A real cluster with three members, BIND, five names and forty web servers.
 
-It is started once for many tests, each of which breaks something; `Live.mend` puts all in order.
+It is started once for many tests, each of which breaks something; `Live.mend` restores it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What the console's tests look at: a crowd of names with something of everything, by election.
+"""Sample data for the console's tests: names in many different states, for each election mode.
 
-Nothing here is decided by the controller; it is what the daemon could show.
+The values are plausible, but were not computed by the controller.
 """
 
 from __future__ import annotations

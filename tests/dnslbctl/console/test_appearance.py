@@ -1,4 +1,4 @@
-"""The healthy screen, and colours that can be read on both grounds."""
+"""The healthy screen, and colours that are legible on dark and light backgrounds."""
 
 from __future__ import annotations
 

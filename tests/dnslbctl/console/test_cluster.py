@@ -1,5 +1,6 @@
-"""The console on a real cluster of three daemons: every order of membership, losses, which member
-is watched, and a night in tmux."""
+"""The console on a real three-member cluster: membership commands, member failures, the choice of
+the watched member, and a long session in tmux.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The console's connection against the real control server, and against what is no such server."""
+"""The console's connection to the real control server, and to servers that are something else."""
 
 from __future__ import annotations
 

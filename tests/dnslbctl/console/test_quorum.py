@@ -1,4 +1,4 @@
-"""What a cluster bears, in numbers: who is not seen counts neither as present nor as lost."""
+"""Quorum and failure tolerance: a member whose state is unknown counts as neither up nor down."""
 
 from __future__ import annotations
 

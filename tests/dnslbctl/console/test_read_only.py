@@ -1,4 +1,4 @@
-"""A console for people who only look, and what is seen as text for those who do not look."""
+"""The read-only console, and exporting the screen as text."""
 
 from __future__ import annotations
 

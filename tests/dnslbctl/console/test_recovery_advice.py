@@ -1,4 +1,4 @@
-"""Trouble that the console cannot end itself: one key shows the commands that do."""
+"""For problems that the console cannot fix, one key shows the recovery commands."""
 
 from __future__ import annotations
 

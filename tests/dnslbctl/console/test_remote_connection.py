@@ -1,4 +1,4 @@
-"""The console on a member over the network: TLS, an order, a redirection, a refusal."""
+"""The console connected to a remote member: TLS, a command, a redirect and a refusal."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Whole screens as text, held against those in golden/: every pane, election, size and state.
+"""Compares whole screens with the files in golden/, for every pane, election, size and state.
 
-`DNSLB_GOLDEN=write` writes them anew; a changed one is committed only by whoever can explain its
-difference. The clock stands still, and the daemon's pictures are those of `sample_data`.
+`DNSLB_GOLDEN=write` regenerates them; commit a changed file only if you can explain the difference.
+The clock is frozen, and the daemon's state comes from `sample_data`.
 """
 
 from __future__ import annotations

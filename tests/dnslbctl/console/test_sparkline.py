@@ -1,4 +1,4 @@
-"""Strips of the last minutes: what they look like, and that the console shows what dnslb knows."""
+"""Sparklines of the last minutes: their rendering, and that they match the daemon's data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What stands on a terminal until the console does."""
+"""The splash screen that is shown until the console has started."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The picture: whatever the daemon streams, in whatever order, it equals a fresh snapshot."""
+"""The view model equals a fresh snapshot, whatever the daemon streams and in whatever order."""
 
 from __future__ import annotations
 

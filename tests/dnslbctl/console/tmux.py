@@ -1,4 +1,4 @@
-"""A real terminal in tmux: keys in, the screen out."""
+"""Drives a real terminal in tmux: sends keys, and captures the screen."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Text names an endpoint by its address, and adds the check only to tell two apart."""
+"""Output names an endpoint by its address, and adds the check only to distinguish two."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What the verbs print, as whole pages held against those in golden/.
+"""Compares the commands' whole output with the files in golden/.
 
-`DNSLB_GOLDEN=write` writes them anew; a changed one is committed only by whoever can explain its
-difference. `cat` shows those with colours as a terminal does.
+`DNSLB_GOLDEN=write` regenerates them; commit a changed file only if you can explain the difference.
+Use `cat` to view the coloured ones.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What single parts of the pages say; `test_golden` has whole ones."""
+"""Individual parts of the output pages; `test_golden` compares whole pages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command ``raftadmin``, held against what Jille/raftadmin prints and how it ends."""
+"""The ``raftadmin`` command matches the output and exit codes of Jille/raftadmin."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``dnslbctl raft`` for people: its help, and what it says before it asks."""
+"""The help and the confirmation prompts of ``dnslbctl raft``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which endpoints are shown, in which order, and which name a part of it means."""
+"""Filtering and sorting of endpoints, and the resolution of partial names."""
 
 from __future__ import annotations
 

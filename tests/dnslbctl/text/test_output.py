@@ -1,4 +1,4 @@
-"""Laying text out: widths, marks, durations, and nothing hostile on the terminal."""
+"""Text layout: widths, symbols, durations, and the removal of terminal control characters."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""A strict stand-in for the AutoDNS JSON API, after its documented facts: HTTP on loopback.
+"""A strict double of the AutoDNS JSON API on loopback, based on its documentation.
 
-It has an HTTP server of its own, so that it can also hang up, stall and talk nonsense. It takes
-nothing that the platform is not known to take, limits its clients to three requests a second by
-trio's clock, and remembers every request.
+It has its own HTTP server, so that it can also disconnect, stall and return garbage. It accepts
+only what the service is known to accept, limits clients to three requests a second on trio's clock,
+and records every request.
 """
 
 from __future__ import annotations

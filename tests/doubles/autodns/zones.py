@@ -1,7 +1,6 @@
-"""The zones of the AutoDNS stand-in, and what search, reading and PATCH do to them.
+"""The zones of the AutoDNS double, with search, read and PATCH.
 
-A change is made whole or not at all; what is to be removed must be named exactly as it
-stands, and what is to be added must not be there.
+A change is atomic. A record to remove must match exactly, and a record to add must not exist.
 """
 
 from __future__ import annotations

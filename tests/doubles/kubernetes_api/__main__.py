@@ -1,9 +1,9 @@
-"""The double as a process:
+"""Runs the Kubernetes API double as a process.
+
 ``python -m tests.doubles.kubernetes_api DIRECTORY [--port N] [--framing HOW] NAME...``
 
 Writes ``NAME.kubeconfig`` and ``NAME.token`` for each name into the directory, prints a line of
-JSON with its URL, then serves until it is ended. Of tokens, those are good that
-stand in the files now.
+JSON with its URL, and serves until it is stopped. Only the tokens currently in the files are valid.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What clients of the double did, and what is to go wrong with it."""
+"""The Kubernetes API double's record of calls, and the faults that a test can inject."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a double is, as files: its authority, a kubeconfig, a token, a service account."""
+"""Writes the files for connecting to the double: CA, kubeconfig, token and service account."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""The door to the double's objects without a wire between: strict, and at home on a mock clock.
+"""Direct access to the double's objects, without HTTP, for tests on a mock clock.
 
-Implements `dnslb.election.kubernetes.api_codec.KubernetesObjects`, by the codec that the client
-has.
+Implements `dnslb.election.kubernetes.api_codec.KubernetesObjects`, using the client's codec.
 """
 
 from __future__ import annotations

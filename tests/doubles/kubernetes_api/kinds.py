@@ -1,4 +1,4 @@
-"""The two kinds that the double knows, and a refusal as the server words it."""
+"""The two resource kinds that the double supports, and errors as the real server words them."""
 
 from __future__ import annotations
 

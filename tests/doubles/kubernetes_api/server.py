@@ -1,4 +1,4 @@
-"""A strict stand-in for a Kubernetes API server: Leases and ConfigMaps over TLS on loopback.
+"""A strict double of a Kubernetes API server: Leases and ConfigMaps over TLS on loopback.
 
 It exists for faults and timing that a real server cannot produce on demand: broken connections, odd
 responses, expired watches, tokens revoked at once. It authenticates, has no RBAC, and records every

@@ -1,4 +1,4 @@
-"""A double that serves within a test, and clients of it."""
+"""Serves the Kubernetes API double within a test, and creates clients for it."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The rules of the Lease, each left out once: what the runs must then catch.
+"""Ablations that each remove one rule of the Lease protocol; the simulation must detect them.
 
-Not options of the product: every ablation overrides a method of the test's own contest.
+They are not options of the product: each overrides a method in a test subclass.
 """
 
 from __future__ import annotations

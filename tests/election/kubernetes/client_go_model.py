@@ -1,9 +1,9 @@
-"""A competitor as client-go's leader election is documented: polls, renews, times what it saw.
+"""A model of client-go's leader election, as a competitor for the Lease.
 
-Of tools/leaderelection, from its documentation and the order of its steps: a fast path that
-replaces what it last saw while it leads; else read, compare, wait for the recorded duration from
-when it saw a change, replace. It leads until a renewal has failed for the renew deadline, which
-it counts from the beginning of that renewal: `retry` later than the last one was answered.
+It follows the documentation and the order of steps of tools/leaderelection. While it leads, a fast
+path replaces the record that it last saw. Otherwise it reads, compares, waits for the recorded
+duration since it last saw a change, and replaces. It leads until renewal has failed for the renew
+deadline, counted from the start of that renewal, which is `retry` after the previous response.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Electors over one Lease in memory, with all that an elector asks of a daemon recorded."""
+"""Runs electors on one in-memory Lease, and records their calls to the daemon."""
 
 from __future__ import annotations
 

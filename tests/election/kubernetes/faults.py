@@ -1,4 +1,4 @@
-"""What befalls a town of instances: pauses, cuts, kills, set clocks, people with kubectl."""
+"""Faults for the simulation: pauses, partitions, kills, clock changes and kubectl edits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One contest for a Lease by hand: objects, instants and steps for its tests."""
+"""Objects, times and steps for testing the Lease state machine step by step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Kubernetes objects in memory, for the elector on a mock clock: a door that can fail.
+"""In-memory Kubernetes objects with injectable faults, for the elector on a mock clock.
 
 Not an API server (`tests/doubles`): no HTTP, no permissions, no validation.
 """

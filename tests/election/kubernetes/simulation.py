@@ -1,9 +1,9 @@
-"""Instances that compete for one Lease, under faults, by seed: the pure part on a mock clock.
+"""A seeded simulation of instances that compete for one Lease under faults.
 
-Not the API server (`tests/doubles`) nor trio: one queue of instants, so that hundreds of runs
-take seconds and repeat exactly. Clocks differ and drift within a tenth of each other; requests
-are refused, lost, cut off, carried out late, answered late or never; instances are cut off, stand
-still, are killed and come back; people delete and edit the Lease.
+It uses one event queue instead of trio and an API server, so that hundreds of runs take seconds and
+repeat exactly. Clock rates differ by up to a tenth. Requests are refused, lost, interrupted or
+executed late, and responses arrive late or never. Instances are partitioned, paused, killed and
+restarted, and operators delete and edit the Lease.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Holders of a Lease and their state stores, on one set of objects, without an elector."""
+"""Lease holders and their state stores on one set of objects, without an elector."""
 
 from __future__ import annotations
 

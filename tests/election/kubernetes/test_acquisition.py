@@ -1,4 +1,4 @@
-"""Before a lease is public, and when it is given up: the elector on a mock clock."""
+"""What the elector does before it announces a lease and when it gives one up, on a mock clock."""
 
 from __future__ import annotations
 

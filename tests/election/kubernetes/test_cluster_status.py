@@ -1,4 +1,4 @@
-"""What anyone may see of instances that compete for a Lease, and what they answer to commands."""
+"""The cluster status of instances that compete for a Lease, and their replies to commands."""
 
 from __future__ import annotations
 

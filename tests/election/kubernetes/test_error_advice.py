@@ -1,4 +1,4 @@
-"""The next step of a row about the API server fits what went wrong with it."""
+"""An alert about the API server recommends a next step that fits the error."""
 
 from __future__ import annotations
 

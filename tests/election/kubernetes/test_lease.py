@@ -1,4 +1,4 @@
-"""The contest for a Lease, step by step, as one instance sees it."""
+"""The Lease state machine of one instance, step by step."""
 
 from __future__ import annotations
 

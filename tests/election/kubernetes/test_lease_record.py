@@ -1,4 +1,4 @@
-"""The words of a Lease, as client-go writes and reads them."""
+"""The Lease's fields, as client-go writes and reads them."""
 
 from __future__ import annotations
 

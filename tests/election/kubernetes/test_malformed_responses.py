@@ -1,4 +1,4 @@
-"""Odd answers of an API server, or of a proxy before it: a call fails, a watch goes on."""
+"""Malformed responses from an API server or its proxy fail a call, but do not stop a watch."""
 
 from __future__ import annotations
 

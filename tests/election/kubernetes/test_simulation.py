@@ -1,4 +1,4 @@
-"""Many runs of instances in trouble: never may two write, and they go on after it."""
+"""In many seeded runs with faults, two instances never write at once, and the cluster recovers."""
 
 from __future__ import annotations
 

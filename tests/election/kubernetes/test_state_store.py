@@ -1,4 +1,4 @@
-"""The state beside the Lease: one holder writes, nothing late lands, nothing is taken for empty."""
+"""The ConfigMap store: only the holder writes, late writes fail, and an error is never "empty"."""
 
 from __future__ import annotations
 

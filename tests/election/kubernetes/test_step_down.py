@@ -1,4 +1,4 @@
-"""A Lease given up, released, or out of reach."""
+"""The elector when its Lease is given up, released or unreachable."""
 
 from __future__ import annotations
 

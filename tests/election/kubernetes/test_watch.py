@@ -1,4 +1,4 @@
-"""Watches: the present state, each change, and what a connection can do in between."""
+"""A watch delivers the current state and each change, and survives connection failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The running configuration would have done what was done, whatever became of the process."""
+"""A what-if with the running configuration reproduces the real changes, also across restarts."""
 
 from __future__ import annotations
 

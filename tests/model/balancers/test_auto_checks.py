@@ -1,4 +1,4 @@
-"""Plain addresses: what is learned from the answers of their servers, and how they are checked."""
+"""Auto-detected checks: what is derived from a server's responses, and how it is then checked."""
 
 from __future__ import annotations
 

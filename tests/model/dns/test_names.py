@@ -1,4 +1,4 @@
-"""Names as people write them, and as DNS has them."""
+"""Conversion between names as users write them and their form in DNS."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which names a wildcard answers for, by the rules of RFC 4592."""
+"""Which names a wildcard covers, by the rules of RFC 4592."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a drain may leave: never nothing, and less than min-published only if a person insists."""
+"""A drain never leaves a name empty, and goes below min-published only when forced."""
 
 from __future__ import annotations
 

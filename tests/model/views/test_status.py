@@ -1,4 +1,4 @@
-"""Which load balancers a new status shows otherwise."""
+"""Which load balancers differ between two statuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is remembered of the agents' votes, minute by minute."""
+"""The per-minute history of the agents' votes."""
 
 from __future__ import annotations
 

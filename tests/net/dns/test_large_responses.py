@@ -1,4 +1,4 @@
-"""Long answers of name servers are worked on one after the other, so the event loop goes on."""
+"""Large DNS responses are parsed one at a time, so that the event loop stays responsive."""
 
 from __future__ import annotations
 

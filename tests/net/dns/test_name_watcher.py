@@ -1,4 +1,4 @@
-"""Which records a name has, going by many answers."""
+"""Determining a name's records from several responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `/etc/resolv.conf` and `/etc/hosts` say, as the C library reads them."""
+"""`/etc/resolv.conf` and `/etc/hosts` are parsed as the C library parses them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names are followed at a real `named` whose records change."""
+"""The resolver follows names at a real `named` whose records change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The one reader of DNS messages reads what dnspython reads, and nothing that is damaged."""
+"""The DNS message parser agrees with dnspython, and rejects corrupt messages."""
 
 from __future__ import annotations
 

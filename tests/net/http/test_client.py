@@ -1,5 +1,4 @@
-"""The HTTP client, and those who use it: what they do with a connection that they give up, and what
-is known after a failure."""
+"""The HTTP client and its users: closing abandoned connections, and the state after a failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that mean harm: each gets its answer or its end, and nobody else notices."""
+"""Each hostile client gets an error or is disconnected, and other clients are not affected."""
 
 from __future__ import annotations
 

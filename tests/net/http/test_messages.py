@@ -1,4 +1,4 @@
-"""What a request means, and which answers cannot be made."""
+"""Parsing of HTTP requests, and validation of responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who gets a place, who has to go, and how the server ends."""
+"""The HTTP server's connection limit, eviction and shutdown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One connection: what is asked and what is answered, without anybody misbehaving."""
+"""Requests and responses on one connection with a well-behaved client."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The server on real sockets: unix, TCP and TLS with client certificates.
 
-Time decides nothing here: what is waited for comes, or the whole run hangs and says where.
+No test here depends on timing: an awaited event happens, or the run's timeout reports the hang.
 """
 
 from __future__ import annotations

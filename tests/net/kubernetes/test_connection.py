@@ -1,4 +1,4 @@
-"""How the API server is reached: configurations, credentials that change, and deadlines."""
+"""Connecting to the API server: configurations, rotating credentials and deadlines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A kubeconfig that gives no credentials: said at once, by its plug-in's name, and by no secret."""
+"""A kubeconfig that yields no credentials fails at once, naming its plugin but no secret."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The limit of open files, raised in a process of its own."""
+"""Raising the limit of open files, tested in a separate process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files that never answer cost a bounded time, and say so."""
+"""File operations that hang fail with an error after a bounded time."""
 
 from __future__ import annotations
 

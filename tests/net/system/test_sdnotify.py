@@ -1,4 +1,4 @@
-"""What systemd is told, and that nothing depends on it."""
+"""The notifications sent to systemd, and that the daemon does not depend on their delivery."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands end within their time, and see no secret of the daemon."""
+"""Subprocesses end within their timeout, and inherit none of the daemon's secrets."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""A provider and the AutoDNS stand-in that it talks to, on one mock clock.
+"""An AutoDNS provider and the double of its API, on one mock clock.
 
-The sockets are real; time is not. The clock jumps only when nothing has happened on the loopback
-for a moment of real time, so waiting for the call budget costs a test some hundredths of a
-second, and every verdict repeats.
+The sockets are real, but time is not. The clock jumps only after a moment of real time without
+traffic on loopback, so waiting for the call budget takes a few hundredths of a second, and results
+are repeatable.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What is told of the account while the daemon runs: rejections at once, the password daily."""
+"""Account alerts: rejected credentials are reported at once, and password expiry daily."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes of many zones in one call to AutoDNS: what is sent, what is believed, what goes wrong."""
+"""Bulk changes of many zones in one AutoDNS call: the request, confirmation and failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The call budget by a mock clock: never too fast, nobody forgotten, nothing lost."""
+"""The call budget on a mock clock: it keeps the rate, starves no caller and loses no slot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Zones and changes as AutoDNS writes them, held against a simple model of what they mean."""
+"""The AutoDNS encoding of zones and changes, compared with a simple model."""
 
 from __future__ import annotations
 

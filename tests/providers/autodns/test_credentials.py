@@ -1,4 +1,4 @@
-"""Credentials of AutoDNS: rejected, changed, and never shown."""
+"""AutoDNS credentials can be rejected and rotated, and are never printed."""
 
 from __future__ import annotations
 

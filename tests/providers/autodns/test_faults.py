@@ -1,4 +1,4 @@
-"""AutoDNS in trouble: rates, rejections, storms, resets, slowness, nonsense."""
+"""AutoDNS faults: rate limits, rejections, error bursts, resets, slow and malformed responses."""
 
 from __future__ import annotations
 

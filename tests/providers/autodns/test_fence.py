@@ -1,4 +1,4 @@
-"""The marker at AutoDNS: taken by read, write, read; races end with one writer or with none."""
+"""At AutoDNS the marker is taken by read, write and read; a race leaves at most one writer."""
 
 from __future__ import annotations
 

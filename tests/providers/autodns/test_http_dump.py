@@ -1,4 +1,4 @@
-"""What a dump shows, and that no secret is in it in any form."""
+"""The content of an HTTP dump, which contains no secret in any encoding."""
 
 from __future__ import annotations
 

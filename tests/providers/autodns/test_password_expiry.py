@@ -1,4 +1,4 @@
-"""The daily look at the password."""
+"""The daily check of the password's expiry."""
 
 from __future__ import annotations
 

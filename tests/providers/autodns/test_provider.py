@@ -1,4 +1,4 @@
-"""The AutoDNS provider over real sockets: what it sends, what it compares, what it refuses."""
+"""The AutoDNS provider over real sockets: its requests, comparisons and refusals."""
 
 from __future__ import annotations
 

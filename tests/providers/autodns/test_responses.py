@@ -1,4 +1,4 @@
-"""Envelopes: any bytes at all have a meaning, and it is never "empty"."""
+"""Any AutoDNS response body is classified, and a malformed one never counts as empty."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finding zones: pages, ages, zones of one name on two sets of name servers, listings in doubt."""
+"""Zone lookup: paging, cache age, same-named zones on different servers, and doubtful listings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A provider on a real BIND, and what the tests beside do with both."""
+"""An RFC 2136 provider on a real BIND, and the operations that its tests share."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A DNS server at the other end of memory streams: for what a real BIND does not do on demand.
+"""A scripted DNS server on memory streams, for faults that a real BIND cannot produce on demand.
 
-It takes the bytes that come and answers as it is told: late, in pieces, wrongly, or not at all.
-Nothing here decides what BIND would do; that is for the tests beside a real one.
+It responds as the test specifies: late, in fragments, incorrectly or not at all. BIND's own
+behaviour is tested against a real one.
 """
 
 from __future__ import annotations

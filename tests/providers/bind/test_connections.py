@@ -1,4 +1,4 @@
-"""Connections that are kept, end, hang and lie: what is asked again, and what never is."""
+"""Persistent connections that close, hang or return garbage, and which requests are retried."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The marker of a real BIND: who may take it, two at once, and what stands in the way."""
+"""Taking the marker at a real BIND: who may take it, concurrent attempts, and obstacles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Key files as tsig-keygen writes them, and as people damage them."""
+"""Parsing of key files from tsig-keygen, intact and with editing errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Asking whether a server would take our updates, without changing anything."""
+"""Testing whether a server would accept our updates, without changing anything."""
 
 from __future__ import annotations
 

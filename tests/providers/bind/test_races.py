@@ -1,5 +1,6 @@
-"""A writer that was stopped anywhere between its plan and its write, and resumes after another took
-the fence, changes nothing: random runs against a real BIND, the same ones each time.
+"""A writer that pauses between plan and write changes nothing after another has taken the marker.
+
+The runs are seeded, and use a real BIND.
 """
 
 from __future__ import annotations

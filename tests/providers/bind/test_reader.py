@@ -1,4 +1,4 @@
-"""Reading from a real BIND where an answer is not yet the zone."""
+"""Reading from a real BIND in cases where a response does not directly show the zone's content."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever a real BIND refuses becomes a sentence that says what to change, and changes nothing."""
+"""Each refusal by a real BIND changes nothing, and becomes an error that names the fix."""
 
 from __future__ import annotations
 

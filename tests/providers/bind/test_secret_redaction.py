@@ -1,4 +1,4 @@
-"""Whatever goes wrong, and whoever looks: the TSIG secret is shown to nobody."""
+"""The TSIG secret appears in no error, log or repr."""
 
 from __future__ import annotations
 

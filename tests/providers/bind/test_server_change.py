@@ -1,4 +1,4 @@
-"""What was begun at one name server is never taken for the state of the next one."""
+"""After the server address changes, nothing read from the old server is attributed to the new."""
 
 from __future__ import annotations
 

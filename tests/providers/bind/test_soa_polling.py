@@ -1,4 +1,4 @@
-"""What others change at a name server is noticed, on a real BIND; and how its answers are read."""
+"""External changes at a real BIND are detected, and its responses are interpreted correctly."""
 
 from __future__ import annotations
 

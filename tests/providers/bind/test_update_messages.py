@@ -1,4 +1,4 @@
-"""Our messages as another implementation, dnspython, reads them."""
+"""Our update messages, as parsed by an independent implementation (dnspython)."""
 
 from __future__ import annotations
 

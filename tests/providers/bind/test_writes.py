@@ -1,4 +1,4 @@
-"""Writing to a real BIND: many changes and many writers at once, and what is broken off."""
+"""Writing to a real BIND: many changes, concurrent writers and interrupted writes."""
 
 from __future__ import annotations
 

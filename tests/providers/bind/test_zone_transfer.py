@@ -1,4 +1,4 @@
-"""Whole zones by AXFR: as another implementation reads them, and complete or not at all."""
+"""Zone transfers (AXFR) agree with an independent implementation, and are never partial."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Cloudflare provider, run against the double of its API. Not a test."""
+"""Runs the Cloudflare provider against the double of its API."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Cloudflare's official SDK works against the Cloudflare double, which behaves as documented.
 
-`test_hosted_services.py` runs a second independent client, octodns-cloudflare, against the double.
+`octodns/test_hosted_services.py` runs a second independent client, octodns-cloudflare, against the
+double.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The marker's text and the rule of who may follow whom."""
+"""The ownership marker's format, and which token may supersede which."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A zone on the shelf, the bridge over it, and a worker's pass without a process. Not a test."""
+"""The octoDNS bridge on the JSON-file test provider, and a worker pass without a process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real octoDNS classes, run in this process against doubles of their services. Not a test."""
+"""Runs real octoDNS classes in this process, against doubles of their services."""
 
 from __future__ import annotations
 

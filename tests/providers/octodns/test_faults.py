@@ -1,4 +1,4 @@
-"""Classes that crash, hang, babble and are cut off: what is left of workers, and what is said."""
+"""Workers are cleaned up and errors reported when a class crashes, hangs, prints or is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The marker through octoDNS: what is asked of the worker, and what is not even asked."""
+"""Fencing through octoDNS: which requests reach the worker, and which are refused before that."""
 
 from __future__ import annotations
 

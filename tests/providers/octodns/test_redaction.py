@@ -1,4 +1,4 @@
-"""Secrets in foreign words, however they are written there."""
+"""Secrets are redacted from third-party messages, in any encoding."""
 
 from __future__ import annotations
 

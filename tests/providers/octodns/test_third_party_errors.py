@@ -1,4 +1,4 @@
-"""Foreign classes and what they raise: what is said of them, and whether to try again."""
+"""Exceptions from third-party classes: their messages, and whether they are retried."""
 
 from __future__ import annotations
 

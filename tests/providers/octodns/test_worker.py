@@ -1,4 +1,4 @@
-"""What a pass makes of a zone and of a plan, with a provider class that can do everything wrong."""
+"""How a worker pass reads a zone and applies a plan, with a provider class that injects faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a worker starts and ends, and what is said of one that is something else."""
+"""Starting and stopping a worker, and the error for a process that is not a worker."""
 
 from __future__ import annotations
 

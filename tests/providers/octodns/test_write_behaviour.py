@@ -1,4 +1,4 @@
-"""Which classes may write, by what is known of how they do it."""
+"""Which octoDNS classes may write, based on how they are known to apply changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a zone is looked up, how long that is remembered, and when nothing is concluded."""
+"""Zone lookup through octoDNS: candidates, caching, and inconclusive results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PowerDNS: what a real server keeps beside our records, and what is said when it fails."""
+"""The PowerDNS provider against a real server: data that it preserves, and its error messages."""
 
 from __future__ import annotations
 

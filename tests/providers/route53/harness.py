@@ -1,4 +1,4 @@
-"""The Route 53 provider in front of moto. Not a test module."""
+"""Runs the Route 53 provider against moto."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Zone files that name servers refuse as others left them: people are told, and writes go on."""
+"""A zone file that was already invalid raises an alert, and writes continue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cases of text surgery that a person would look up: what goes where, and what is refused."""
+"""Editing zone file text: where records are placed, and which edits are refused."""
 
 from __future__ import annotations
 

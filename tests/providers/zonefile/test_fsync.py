@@ -1,4 +1,4 @@
-"""Many renames, few syncs; nobody is told of success by a sync that began too early."""
+"""Many renames share few syncs, and a write is confirmed only by a sync that began after it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is read of a zone file, and the sentence for each thing that stands in the way."""
+"""Parsing of zone files, and the error for each unsupported construct."""
 
 from __future__ import annotations
 

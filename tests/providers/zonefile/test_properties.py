@@ -1,4 +1,4 @@
-"""Whatever a zone file looks like: our RRsets change, and no byte and no meaning of others'."""
+"""In any zone file, our RRsets change, and all other records keep their bytes and their meaning."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Zone files on a real disk: what is kept, who is heard, and what every failure leaves behind."""
+"""Zone files on a real disk: what is preserved, what is refused, and the state after a failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The reload test of a zone file: its marker, and its course in simulated time."""
+"""The reload test of a zone file: its marker, and its sequence in simulated time."""
 
 from __future__ import annotations
 

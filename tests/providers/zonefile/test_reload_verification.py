@@ -1,4 +1,4 @@
-"""Which servers judge a new zone file, and what is taken back when they do not load it."""
+"""Which servers verify a new zone file, and the rollback when they do not load it."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Random zone files in many hands' styles, with records of ours among others'.
+"""Hypothesis strategies for zone files in many styles, with managed and unmanaged records.
 
-The files are valid by construction; what they mean is for dnspython to say.
+The files are valid by construction, and dnspython is the reference for their meaning.
 """
 
 from __future__ import annotations

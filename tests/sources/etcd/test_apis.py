@@ -1,4 +1,4 @@
-"""What both APIs do where a real etcd cannot be brought to: gaps, giants, tokens that end."""
+"""Both etcd APIs in cases that are hard to produce for real: gaps, huge values, expired tokens."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What etcd's answers mean; above all, that nothing but etcd itself says that a key is missing."""
+"""Decoding of etcd's responses. A key counts as missing only if etcd itself reports that."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HTTP to etcd by real sockets: bounds, and that credentials go where they are meant to go."""
+"""HTTP to etcd over real sockets: limits, and that credentials reach only the intended host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When agents that tell by position can be taken to mean our list."""
+"""When statuses that are indexed by position can be assumed to refer to our monitor list."""
 
 from __future__ import annotations
 

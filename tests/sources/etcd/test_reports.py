@@ -1,4 +1,4 @@
-"""What a value in etcd says, what its arrival is worth, and when a key is read."""
+"""Decoding of a report in etcd, its freshness on arrival, and when a key is read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Endpoints on loopback for tests of the checks: scripted answers on real sockets."""
+"""Endpoints on loopback with scripted responses, for tests of the checks."""
 
 from __future__ import annotations
 

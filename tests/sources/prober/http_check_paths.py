@@ -1,4 +1,4 @@
-"""An http check by itself, and as the prober makes it: without a task, until it is redirected."""
+"""Runs an http check in both ways: on its own, and on the prober's fast path without a task."""
 
 from __future__ import annotations
 

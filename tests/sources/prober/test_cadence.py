@@ -1,4 +1,4 @@
-"""Cadence alone: turns are spread, never drift, and are never made up for in a burst."""
+"""The check cadence: checks are spread out, never drift, and never catch up in a burst."""
 
 from __future__ import annotations
 

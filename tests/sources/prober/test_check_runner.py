@@ -1,4 +1,4 @@
-"""Many checks at once: what comes of them, what is cancelled, and what is left behind."""
+"""Many concurrent checks: their results, cancellation and cleanup."""
 
 from __future__ import annotations
 

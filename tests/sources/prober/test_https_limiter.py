@@ -1,4 +1,4 @@
-"""How many https requests wait for servers at once, against servers that are simulated."""
+"""The limit on concurrent https requests, against simulated servers."""
 
 from __future__ import annotations
 

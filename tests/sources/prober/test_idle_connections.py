@@ -1,6 +1,6 @@
-"""Connections that stay open between checks: real servers that die, close, tire or serve one only.
+"""Idle connections to real servers that fail, close them, stall or serve only one at a time.
 
-The intervals are so long that only the end of a held connection can explain a check in time.
+The intervals are so long that only a closed idle connection can explain a timely check.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How many checks may be under way: the prober leaves file descriptors to everybody else."""
+"""The prober limits concurrent checks, so that file descriptors remain for the rest of dnslb."""
 
 from __future__ import annotations
 

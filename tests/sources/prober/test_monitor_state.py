@@ -1,4 +1,4 @@
-"""One probe alone: when it follows up, what it makes up for, and what it says."""
+"""The state of one monitor: follow-up checks, missed checks and the reported result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the signs in single responses become notes, travel to the daemon and raise warnings."""
+"""How signs of a cached response become notes, reach the daemon and raise warnings."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""A machine that has no time for all of its https checks: real handshakes, each of which takes long
-on a mock clock.
+"""The prober on a machine too slow for all its https checks.
+
+The handshakes are real, and each takes a long time on a mock clock.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The prober under a mock clock, with checks that answer as the test says; then on real sockets."""
+"""The prober with scripted checks on a mock clock, and then on real sockets."""
 
 from __future__ import annotations
 

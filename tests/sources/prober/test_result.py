@@ -1,4 +1,4 @@
-"""What foreign errors mean: the endpoint's answer, or our own trouble."""
+"""Whether an error counts as a failure of the endpoint or as a local problem."""
 
 from __future__ import annotations
 

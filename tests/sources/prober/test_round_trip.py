@@ -1,4 +1,4 @@
-"""How long an answer took: by the schedule alone, and by the prober."""
+"""The measurement of round-trip times, in the schedule alone and in the prober."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The schedule alone, against a clock that is a number: what starts when, and what is told."""
+"""The schedule in simulated time: when checks start, and what is reported."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A machine that stands still again and again, with the real prober and the real decisions.
+"""The real prober and controller on a machine that stalls repeatedly.
 
-Each seed is one machine: how long it stands still, how often, and whether packets are lost
-meanwhile. Whatever it does, no living endpoint is ever called dead, and dead ones leave DNS.
+Each seed determines how long and how often the machine stalls, and whether packets are lost
+meanwhile. No healthy endpoint is ever reported down, and failed ones are withdrawn.
 """
 
 from __future__ import annotations

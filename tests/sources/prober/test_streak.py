@@ -1,4 +1,4 @@
-"""The table in the header of streak.py, row by row."""
+"""`RiseFallCounter`: how consecutive check results change the reported state of an endpoint."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""A receiver on loopback, what it delivers, and clients with certificates of every kind.
-
-For the tests of the receiver; its own pieces are tested by their use.
-"""
+"""A receiver on loopback, its delivered reports, and clients with each kind of certificate."""
 
 from __future__ import annotations
 

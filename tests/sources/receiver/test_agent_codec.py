@@ -1,4 +1,4 @@
-"""The agent's half of the codec: lists as they are read, statuses as they are posted."""
+"""The agent's half of the codec: decoding monitor lists and encoding statuses."""
 
 from __future__ import annotations
 

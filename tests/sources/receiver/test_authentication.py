@@ -1,4 +1,4 @@
-"""Who is heard by the receiver: certificates, names, and the agents that are configured."""
+"""The receiver authenticates agents by certificate, name and configuration."""
 
 from __future__ import annotations
 

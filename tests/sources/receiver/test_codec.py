@@ -1,4 +1,4 @@
-"""The codec alone: what lists say, what statuses mean, and what is refused in which words."""
+"""The receiver's codec: encoding monitor lists, decoding statuses, and the error messages."""
 
 from __future__ import annotations
 

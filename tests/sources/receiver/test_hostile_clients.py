@@ -1,4 +1,4 @@
-"""Slow, huge, malformed and hostile clients of the receiver, and that nobody else is harmed."""
+"""Slow, oversized, malformed and hostile requests to the receiver do not affect other agents."""
 
 from __future__ import annotations
 

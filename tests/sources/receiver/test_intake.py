@@ -1,4 +1,4 @@
-"""One agent's posts against the clock: what waits, what is coalesced, what comes first."""
+"""The rate limit on one agent's posts: delays, coalescing and ordering."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The receiver over real mutual TLS on loopback: what is answered, and what is refused."""
+"""The receiver's responses and refusals, over real mutual TLS on loopback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The search of ``dnslb init`` for a check that reaches the application, behind a real nginx."""
+"""``dnslb init`` searches for a check that reaches the application behind a real nginx."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ``dnslb init`` says about the check that it chose for a website."""
+"""What ``dnslb init`` reports about the check that it chose for a website."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What all forms have in common, and what single ones offer; keys in, screen out."""
+"""The behaviour that all forms share, and the options of individual forms."""
 
 from __future__ import annotations
 

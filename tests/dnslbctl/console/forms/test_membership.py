@@ -1,4 +1,4 @@
-"""Members and raft orders by keys, against a stand-in that refuses what the contract refuses."""
+"""Membership and Raft commands in the console, against a strict fake cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Half of everything died: one row, and one key that decides all that it holds."""
+"""When half of the endpoints fail, one alert appears, and one key decides all its held changes."""
 
 from __future__ import annotations
 

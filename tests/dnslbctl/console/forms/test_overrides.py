@@ -1,4 +1,4 @@
-"""Every order by keys: filled, cancelled, refused, failing, and cut off in the middle."""
+"""Each override form when it is submitted, cancelled, refused, fails or is interrupted."""
 
 from __future__ import annotations
 

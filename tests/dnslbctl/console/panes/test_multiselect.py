@@ -1,4 +1,4 @@
-"""Orders for several rows at once: exactly those that a person saw marked."""
+"""A command on several rows applies to exactly the rows that the operator saw selected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the console leaves a terminal behind, whatever ends it."""
+"""The console restores the terminal, however it exits."""
 
 from __future__ import annotations
 

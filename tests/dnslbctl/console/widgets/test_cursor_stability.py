@@ -1,4 +1,4 @@
-"""No order for a row that came under the cursor by itself."""
+"""A command is never sent for a row that moved under the cursor without a key press."""
 
 from __future__ import annotations
 

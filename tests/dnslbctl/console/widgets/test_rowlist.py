@@ -1,4 +1,4 @@
-"""The cursor follows a row's key; the mouse, the filter, the folding and the palette."""
+"""The row list: a cursor that follows its row, the mouse, filtering, folding and the palette."""
 
 from __future__ import annotations
 

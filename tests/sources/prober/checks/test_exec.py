@@ -1,4 +1,4 @@
-"""The check ``exec``: commands with the exit codes of Nagios plugins."""
+"""The ``exec`` check: commands with the exit codes of Nagios plugins."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is said of an answer that is not as it should be: each advice is followed once."""
+"""The advice for an unexpected HTTP response. Each test also follows the advice."""
 
 from __future__ import annotations
 

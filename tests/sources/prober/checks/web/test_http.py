@@ -1,4 +1,4 @@
-"""The http check against endpoints that answer well, badly, in pieces, too much or not at all."""
+"""The http check against valid, invalid, fragmented, oversized and missing responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The https check: whom it believes, and what it says of those it does not."""
+"""Which certificates the https check trusts, and how it reports the others."""
 
 from __future__ import annotations
 

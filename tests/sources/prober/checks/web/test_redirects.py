@@ -1,4 +1,4 @@
-"""Redirects of http checks: followed on the endpoint's own address, and only to itself."""
+"""An http check follows a redirect only to the same site, on the endpoint's own address."""
 
 from __future__ import annotations
 
