@@ -60,7 +60,7 @@ def _patient_event_loops() -> None:
 
 @pytest.fixture(autouse=True, scope="session")
 def _with_all_marks() -> Iterator[None]:
-    """In the locale C the programs print only ASCII."""
+    """Use a UTF-8 locale, because the programs print only ASCII in the C locale."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("LC_ALL", "C.UTF-8")
         yield
@@ -76,8 +76,11 @@ def _no_curl_ca_bundle() -> Iterator[None]:
 
 @pytest.fixture(autouse=True, scope="session")
 def _no_resolver() -> Iterator[None]:
-    """No test asks the machine's resolver for a name: the question leaves the machine, and the
-    answer depends on where it stands. A daemon that a test starts has to be told whom to ask."""
+    """Fail any test that uses the machine's resolver.
+
+    Its queries leave the machine, and its responses depend on the network. A daemon that a test
+    starts must be configured with a resolver.
+    """
     look_up = socket.getaddrinfo
 
     def getaddrinfo(host: Any, port: Any, *rest: Any, flags: int = 0, **more: Any) -> Any:
@@ -103,7 +106,7 @@ def _no_resolver() -> Iterator[None]:
 
 @pytest.hookimpl
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """What was collected stays: the garbage collector need not look at it again and again."""
+    """Freeze the collected objects, so that the garbage collector does not scan them repeatedly."""
     start_if_needed(session)
     if session.config.getoption("--workers") != "0":
         # Takes seconds, which each worker would need again.

@@ -9,14 +9,16 @@ import time
 from collections.abc import Iterator
 
 PATIENCE_S = 100.0
-"""Less than a whole test has (`timeout` in pyproject.toml), so that it can say what is missing."""
+"""Shorter than a test's `timeout` in pyproject.toml, so that the test can report what is
+missing.
+"""
 
 
 def looks(patience_s: float = PATIENCE_S) -> Iterator[bool]:
-    """One for each look at what must become so, with pauses between them; the last is False.
+    """Yield once for each poll of a condition, with pauses in between; the last value is False.
 
-    The pauses grow, and are longer than the looks, many of which start a process: looking without
-    end would take the processor from who is waited for.
+    The pauses grow, and are longer than the polls, many of which start a process. Polling
+    continuously would take CPU from the process that is being waited for.
     """
     end, pause_s = time.monotonic() + patience_s, 0.01
     while (began := time.monotonic()) < end:

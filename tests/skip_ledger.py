@@ -46,7 +46,7 @@ def parse_allowances(text: str) -> tuple[Allowance, ...]:
 
 @dataclass(slots=True, eq=False)
 class SkipLedger:
-    """Every skip of a run, held against what is allowed; a plug-in, so compared by identity."""
+    """A pytest plugin that compares every skip with the allowances. It is compared by identity."""
 
     allowances: tuple[Allowance, ...]
     refused: list[str] = field(default_factory=list)
@@ -60,7 +60,7 @@ class SkipLedger:
             self.refused.append(f"{nodeid}: {reason}")
 
     def idle(self) -> list[str]:
-        """Allowances that this run did not need, each with what is the matter with it."""
+        """Return the allowances that this run did not need, each with the reason."""
         return [
             f"{allowance.pattern}: the test ran"
             if any(allowance.covers(nodeid) for nodeid in self.nodeids)

@@ -122,8 +122,10 @@ def long_function(source: Source) -> Iterator[str]:
 
 
 def _may_have_long_function(source: Source) -> bool:
-    """To parse takes a hundred times as long: whether anything that begins at the depth of a
-    function, or above it, is far enough below."""
+    """Return whether a function could be too long, judged by the distance between definitions.
+
+    This avoids parsing the file, which takes a hundred times as long.
+    """
     begun: list[tuple[int, int]] = []
     heads = [(m.start(1) - m.start(), m.start()) for m in _HEAD.finditer(source.text)]
     heads.append((0, len(source.text)))

@@ -30,9 +30,9 @@ LONGEST = (
     "tests/sim/",
     "tests/decide/",
 )
-"""What comes first of each kind: a long test that begins last keeps everybody waiting."""
+"""The tests that start first in each queue, because a long test that starts last delays the run."""
 RUN_MAX = 16
-"""So many tests of a file one process takes at a time: they may share what is dear to make."""
+"""The most tests of one file that a process takes at a time; they may share expensive fixtures."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -50,8 +50,11 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 class Hand:
-    """Deals the tests. Three of four workers begin with what waits, while the others compute: all
-    of them together would leave half of the processor idle."""
+    """Distributes the tests to the workers.
+
+    Three of four workers start with the tests that wait, and the others with those that compute. If
+    all did the former, half of the CPU would be idle.
+    """
 
     def __init__(self, nodeids: Sequence[str], workers: int) -> None:
         self._nodeids = nodeids
@@ -61,8 +64,10 @@ class Hand:
         self._computing = deque(i for i in order if not nodeids[i].startswith(WAITING))
 
     def deal(self, worker: int) -> list[int]:
-        """The next tests for this worker, all of one file; none when all are dealt. They get fewer
-        towards the end, so that all workers end together."""
+        """Return the worker's next tests, all from one file, or none if all have been assigned.
+
+        Batches shrink towards the end, so that all workers finish together.
+        """
         piles = [self._waiting, self._computing]
         if worker % 4 == 3:
             piles.reverse()
@@ -84,13 +89,13 @@ class Hand:
 
 @dataclass
 class Worker:
-    """A process that runs tests, seen from the one that deals them."""
+    """A process that runs tests, as the main process sees it."""
 
     number: int
     process_id: int
     pipe: Connection
     begun: list[int] = field(default_factory=list)
-    """What it was dealt and has not ended."""
+    """The tests that it was assigned and has not finished."""
 
 
 class Workers:
@@ -174,7 +179,7 @@ class Workers:
                 hook.pytest_warning_recorded.call_historic(kwargs=said)
 
     def _bury(self, worker: Worker) -> None:
-        """One that ended amid a test has another one go on."""
+        """Clean up after a worker, and start another if it exited during a test."""
         del self._workers[worker.pipe]
         worker.pipe.close()
         _, status = os.waitpid(worker.process_id, 0)
@@ -189,7 +194,7 @@ class Workers:
 
 
 def work(session: pytest.Session, pipe: Connection, directory: Any) -> None:
-    """Runs what it is dealt, in a process of its own."""
+    """Run the assigned tests in a worker process."""
     config = session.config
     random.seed()
     # What a process captures stands in files whose position it would share.
@@ -226,13 +231,13 @@ def _dealt(pipe: Connection) -> Iterator[int]:
 
 
 class Teller:
-    """Tells the process that deals the tests what became of them."""
+    """Sends a worker's test results to the main process."""
 
     def __init__(self, config: pytest.Config, pipe: Connection) -> None:
         self._config = config
         self._pipe = pipe
         self.is_new = True
-        """A new plug-in is told again of all earlier warnings."""
+        """Needed because pytest replays all earlier warnings to a new plugin."""
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         to_data = self._config.hook.pytest_report_to_serializable

@@ -45,7 +45,7 @@ async def serve(
     speak: Callable[[trio.SSLStream[trio.SocketStream], int], Awaitable[None]],
     tls: ssl.TLSVersion | None = None,
 ) -> str:
-    """A TLS server that asks for a certificate and leaves the rest to ``speak``."""
+    """Run a TLS server that requests a client certificate, and passes each stream to ``speak``."""
     context = server_context(files)
     if tls is not None:
         context.maximum_version = tls
@@ -65,7 +65,7 @@ async def serve(
 
 
 async def fails(upstream: Upstream) -> tuple[str, bool]:
-    """The sentence without the URL, and whether the upstream was reached."""
+    """Return the error message without the URL, and whether the upstream was reached."""
     with pytest.raises(UpstreamError) as failed:
         await upstream.fetch()
     sentence = str(failed.value)

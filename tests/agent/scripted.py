@@ -30,7 +30,9 @@ def no_context() -> ssl.SSLContext:
 
 
 class ScriptedUpstream(Upstream):
-    """Answers from memory. ``failing``: what every request ends with. Instants of trio."""
+    """An in-memory upstream. If ``failing`` is set, every request fails with it. Times
+    are trio's.
+    """
 
     def __init__(self, name: str, *monitors: Monitor, rich: bool = False) -> None:
         super().__init__(f"https://{name}/", "fra-1", no_context)
@@ -69,7 +71,7 @@ class ScriptedUpstream(Upstream):
 
     @property
     def said(self) -> list[str]:
-        """Each post in short: up, down or nothing yet."""
+        """Summarize each post as up, down or not yet checked."""
         return ["".join(letter(status) for status in statuses) for _, statuses in self.posts]
 
 
@@ -78,7 +80,7 @@ def letter(status: dict[str, Any]) -> str:
 
 
 class ScriptedSource:
-    """Reports what the test says, against the list that it is given."""
+    """A source that reports scripted results for the monitor list that it is given."""
 
     def __init__(self, clock: FakeClock) -> None:
         self.clock = clock
@@ -113,7 +115,7 @@ class ScriptedSource:
 
 
 class ScriptedResolver:
-    """Answers every name with ``addresses``, or fails with ``failing``. Instants of trio."""
+    """A resolver that returns ``addresses`` for every name, or fails with ``failing``."""
 
     def __init__(self, *addresses: str) -> None:
         self.addresses = addresses
@@ -129,7 +131,10 @@ class ScriptedResolver:
 
 
 class Stage:
-    """``mode`` "all": a fan for each upstream, whose host has one address; or give ``fans``."""
+    """An agent with scripted upstreams.
+
+    In ``mode`` "all", each upstream gets a fan-out with one address, unless ``fans`` is given.
+    """
 
     def __init__(self, *upstreams: ScriptedUpstream, mode: str = "first", **options: Any) -> None:
         self.clock = FakeClock()

@@ -31,12 +31,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
 IDLE_S = 0.002
-"""Time jumps to the next instant at which anything happens, once nothing has for so long."""
+"""The real idle time after which the mock clock jumps to the next deadline."""
 SHARED, OTHER = "192.0.2.1", "192.0.2.2"
 
 
 class Told:
-    """A source that tells what the bench says."""
+    """A source that delivers the benchmark's reports."""
 
     def __init__(self, clock: FakeClock) -> None:
         self.votes = {SHARED: UP, OTHER: UP}
@@ -77,7 +77,7 @@ class Bench:
             self.api.zones.add(zone, [record("www", "A", ip, ttl=60) for ip in (SHARED, OTHER)])
 
     def is_at_rest(self, status: Status) -> bool:
-        """All zones can be written, and nothing is to be written."""
+        """Return whether all zones are writable and no write is pending."""
         zones = status.zones.values()
         return (
             status.gate is None

@@ -53,7 +53,9 @@ TURNS = 15
 
 
 def show(label: str, taken: list[float], floor: float | None = None) -> float:
-    """Milliseconds; returns the median. ``floor``: the median to hold it against."""
+    """Print the times in milliseconds, compared with the median ``floor``, and return
+    their median.
+    """
     taken.sort()
     median = statistics.median(taken)
     against = "" if floor is None else f"   {median - floor:+7.2f} ms   x {median / floor:5.2f}"
@@ -106,7 +108,7 @@ async def wait_answered(ask: Callable[[], Awaitable[bytes]], octet: int) -> None
 
 
 async def one_change(server: Named) -> float:
-    """Returns the floor."""
+    """Measure a single change, and return the baseline."""
     backend = dns.asyncbackend.get_backend("trio")
     bare, theirs, ours, answered = list[float](), list[float](), list[float](), list[float]()
     before = a(WWW, "192.0.2.1")
@@ -142,7 +144,7 @@ async def one_change(server: Named) -> float:
 
 @asynccontextmanager
 async def asker(server: Named) -> AsyncIterator[Callable[[], Awaitable[bytes]]]:
-    """Asks for the address of www by UDP, without a parser."""
+    """Query the address of www by UDP, without a DNS parser."""
     with trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM) as socket:
         await socket.connect(server.address)
 
@@ -183,8 +185,7 @@ async def thousand_names(server: Named) -> None:
 
 
 class Turns(trio.abc.Instrument):
-    """The longest time between two visits of the event loop to the world; of this thread's own
-    time, so that what else runs on this machine does not count."""
+    """Measures the longest event loop iteration in thread CPU time, which ignores other load."""
 
     def __init__(self) -> None:
         self.longest_s = 0.0
@@ -199,7 +200,7 @@ class Turns(trio.abc.Instrument):
 
 
 async def with_turns(deed: Callable[[], Awaitable[object]]) -> tuple[float, float]:
-    """Milliseconds: the whole, and the longest turn."""
+    """Return the total time and the longest event loop iteration, in milliseconds."""
     turns = Turns()
     trio.lowlevel.add_instrument(turns)
     await trio.sleep(0.001)
@@ -241,7 +242,7 @@ async def drift_scan(server: Named) -> None:
 
 
 class Told:
-    """A source that tells what the bench says."""
+    """A source that delivers the benchmark's reports."""
 
     def __init__(self) -> None:
         self.ready = trio.Event()
@@ -275,8 +276,11 @@ def config_in(directory: Path, server: Named, names: tuple[str, ...]) -> Path:
 async def daemon_on(
     server: Named, names: tuple[str, ...]
 ) -> AsyncIterator[tuple[Callable[[str, int], Awaitable[None]], Instance]]:
-    """A daemon whose agents are the bench; what it yields first tells one agent's vote on the
-    second endpoint of all load balancers."""
+    """Run a daemon whose agents the benchmark plays.
+
+    The first value yielded is a function that reports one agent's vote on the second endpoint of
+    all load balancers.
+    """
     with tempfile.TemporaryDirectory() as name:
         config = load_config(["-cfg", str(config_in(Path(name), server, names))], {})
         clock, told = Clock(), Told()
@@ -301,8 +305,10 @@ async def daemon_on(
 
 
 async def wait_shown(ask: Callable[[], Awaitable[bytes]], shown: bool) -> None:
-    """Until the second address is answered, or no longer is. A busy poll would take the
-    interpreter from the daemon, which is in this process."""
+    """Wait until the second address is served, or no longer is.
+
+    Busy polling would take the interpreter from the daemon, which runs in this process.
+    """
     while True:
         if (bytes([192, 0, 2, 2]) in await ask()) == shown:
             return

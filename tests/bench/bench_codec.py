@@ -43,7 +43,7 @@ def etcd_values(wire: WireMonitors, legacy: bytes) -> tuple[Callable[[], object]
     values = [legacy, legacy.replace(b"true", b"false", 1)]
 
     async def deliver(report: object) -> None:
-        """Costs nothing."""
+        """Discard the report."""
 
     def reader(values: list[bytes]) -> Callable[[], object]:
         key = AgentKeyReader("a", Counter(), lambda: (wire, True), lambda agent, error: None)

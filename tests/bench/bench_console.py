@@ -62,7 +62,7 @@ KEYS = {
 }
 ROUNDS = 12
 REST_S = 0.05
-"""A key is done when nothing was drawn for so long."""
+"""A key press counts as handled when nothing was drawn for this long."""
 PROGRAM = f"""
 import sys
 sys.path.insert(0, {str(ROOT)!r})
@@ -93,7 +93,7 @@ def crowd() -> Status:
 
 
 def turned(status: Status, tick: int, names: int) -> Status:
-    """So many endpoints turn, spread over so many names; as many live as before."""
+    """Flip this many endpoints across this many names, keeping the number of healthy ones."""
     lbs = dict(status.loadbalancers)
     every = [*lbs]
     for number in range(names):
@@ -129,7 +129,7 @@ def serve(path: str, names: int) -> None:
 
 
 class Screen:
-    """A program at a terminal; it begins when this is made."""
+    """A program on a terminal, started by the constructor."""
 
     def __init__(self, words: list[str], environ: dict[str, str], size: tuple[int, int]) -> None:
         self.began = time.perf_counter()
@@ -140,7 +140,7 @@ class Screen:
         self.seen = b""
 
     def read(self, seconds: float) -> bytes:
-        """What comes within ``seconds``, or b""."""
+        """Return the output that arrives within ``seconds``, or b""."""
         if not select.select([self.fd], [], [], max(seconds, 0))[0]:
             return b""
         try:
@@ -151,7 +151,7 @@ class Screen:
         return data
 
     def until(self, text: bytes, limit_s: float = 30.0) -> float:
-        """Seconds since it began when ``text`` was there."""
+        """Return the seconds from the program's start until ``text`` appeared."""
         end = time.perf_counter() + limit_s
         while text not in self.seen:
             if time.perf_counter() > end:
@@ -166,7 +166,7 @@ class Screen:
 
 
 def cpu_s(pid: int) -> float:
-    """Of all its threads that still run."""
+    """Return the CPU time of all its running threads."""
     threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
     return sum(int(one.read_text().split()[0]) for one in threads) / 1e9
 
@@ -238,7 +238,7 @@ def measure_watching(environ: dict[str, str], server: int, seconds: float) -> No
 
 
 def answer_s(screen: Screen, key: bytes) -> float:
-    """From a key that goes to another pane until the tabs, which nothing else repaints, show it."""
+    """Return the time from a key that switches panes until the tabs show the switch."""
     quiet = time.perf_counter() + 0.07
     while time.perf_counter() < quiet:
         screen.read(0.02)
@@ -273,7 +273,7 @@ def measure_keys(environ: dict[str, str]) -> None:
 
 
 def press(screen: Screen, key: bytes) -> tuple[float, float]:
-    """What a key costs until something is drawn, and until all is."""
+    """Measure a key press until the first output, and until the last."""
     while screen.read(REST_S):
         pass
     before = cpu_s(screen.pid)
@@ -286,7 +286,7 @@ def press(screen: Screen, key: bytes) -> tuple[float, float]:
 
 
 def main(starts: int, seconds: float, turning: Sequence[int] = (50, 500, 0)) -> None:
-    """``turning``: among how many names endpoints turn."""
+    """Run the benchmark. ``turning`` is the number of names whose endpoints change state."""
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/here.sock"
         environ = {

@@ -51,7 +51,7 @@ def sight(of: World) -> WatchState:
 
 
 def turns_ms(parts: Iterator[object]) -> list[float]:
-    """How long each part takes to come."""
+    """Return the time that each part takes to produce."""
     turns: list[float] = []
     while True:
         began = time.perf_counter()

@@ -65,7 +65,7 @@ class Bench:
         return bytes(votes)
 
     def recompute(self, votes: bytes) -> list[float]:
-        """Three agents turn at once; how long each step takes until nothing is left over."""
+        """Flip three agents' votes at once, and time each step until the controller is idle."""
         for agent in AGENTS[:2]:
             self.world.feed(ReportArrived(self.report(agent, votes)))
         taken = timed(lambda: self.step(AGENTS[2], votes))
@@ -75,7 +75,7 @@ class Bench:
 
 
 def bare(monitors: int) -> list[float]:
-    """The votes of five reports counted in dictionaries, nothing decided."""
+    """Count the votes of five reports in dictionaries, without deciding anything."""
     reports = [dict.fromkeys(range(monitors), True) for _ in AGENTS]
 
     def count() -> None:

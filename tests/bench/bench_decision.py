@@ -28,7 +28,7 @@ ZONE = "$TTL 300\n@ IN SOA ns h ( 1 3600 600 86400 300 )\n IN NS ns\nns IN A 127
 
 
 class Told:
-    """A source that tells what the bench says."""
+    """A source that delivers the benchmark's reports."""
 
     def __init__(self) -> None:
         self.ready = trio.Event()
@@ -100,8 +100,10 @@ async def measure(directory: Path, records: int) -> list[float]:
 
 
 async def _applied(instance: Instance, seen: int) -> None:
-    """Until the event log says that the write is done; polling the file would take the
-    interpreter from the threads that write it."""
+    """Wait until the event log shows the write.
+
+    Polling the file would take the interpreter from the threads that write it.
+    """
     while True:
         entries = instance.log.value
         if any(

@@ -46,7 +46,7 @@ A, AAAA, SRV = 1, 28, 33
 
 
 class Shape(NamedTuple):
-    """So many targets, each with so many addresses of each family. A message has 64 kB."""
+    """The number of targets, and of addresses per target and family. A message holds 64 kB."""
 
     targets: int
     ipv4: int
@@ -57,7 +57,7 @@ SHAPES = Shape(25, 4000, 0), Shape(25, 2000, 2000), Shape(100, 1000, 0), Shape(1
 
 
 def serve(port: int, shape: Shape) -> None:
-    """A name server. By UDP it only says that the answer is too long."""
+    """Run a name server whose UDP responses are always truncated."""
     rdatas = {
         A: [bytes([198, 18]) + n.to_bytes(2) for n in range(shape.ipv4)],
         AAAA: [bytes.fromhex("20010db8") + (n + 1).to_bytes(12) for n in range(shape.ipv6)],
@@ -93,7 +93,7 @@ def serve(port: int, shape: Shape) -> None:
 
 
 class Turns(trio.abc.Instrument):
-    """The longest time between two looks of the event loop for input."""
+    """Measures the longest time between two polls of the event loop."""
 
     def __init__(self) -> None:
         self.longest_s = self.longest_cpu_s = 0.0

@@ -45,7 +45,7 @@ print(len(json.loads(data.split(b"\\r\\n\\r\\n", 1)[1])))
 
 
 def serve(path: str, started: threading.Event) -> None:
-    """A daemon that only shows, in a thread of its own: its work is not what is measured."""
+    """Serve a fixed status from a separate thread, whose work is not measured."""
 
     async def run() -> None:
         rows = [lb(f"name-{i}.example.org", ep(f"tcp://192.0.2.{i}:80")) for i in range(1, 21)]

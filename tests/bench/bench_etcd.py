@@ -54,7 +54,9 @@ def configuration(directory: Path, url: str, api: str, count: int) -> Path:
 
 @asynccontextmanager
 async def putter(url: str, api: str) -> AsyncIterator[MakePut]:
-    """Puts as a healthd does, by one connection; encoded beforehand, as in another process."""
+    """Send puts over one connection as a healthd does, encoded beforehand as if by
+    another process.
+    """
     async with httpx.AsyncClient(base_url=url, trust_env=False) as client:
 
         def make(key: str, value: str) -> Put:

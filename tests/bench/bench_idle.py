@@ -29,7 +29,7 @@ SETTLE_S, SECONDS_MAX = 5.0, 90.0
 
 
 def start(stack: ExitStack, classes: Sequence[type[Program]]) -> list[Program]:
-    """Returns when each answers all addresses."""
+    """Start the programs, and wait until each serves all addresses."""
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dnslb-rest-")))
     sites = [
         Site(f"site{n}.example", [f"127.0.1.{n * SITE_SIZE + i + 1}" for i in range(SITE_SIZE)])
@@ -57,7 +57,7 @@ def start(stack: ExitStack, classes: Sequence[type[Program]]) -> list[Program]:
 
 
 def cores(programs: Sequence[Program], seconds: float) -> list[list[float]]:
-    """For each process of each program but `named`, its share of a core."""
+    """Return the share of a core that each process uses, except `named`."""
     pids = [program.pids[isinstance(program, Dnslb) :] for program in programs]
     time.sleep(SETTLE_S)
     before = {pid: cpu_s(pid) for each in pids for pid in each}

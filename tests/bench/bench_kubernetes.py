@@ -50,7 +50,7 @@ def newest_term(fleet: Fleet) -> int:
 
 
 def wait_permitted(fleet: Fleet, term: int) -> datetime:
-    """When somebody might write in a newer term, by the log of whoever may."""
+    """Wait until a replica logs that it may write in a newer term, and return that time."""
     while True:
         for replica in fleet.replicas.values():
             for at, found in MAY_WRITE.findall(replica.log):
@@ -102,7 +102,7 @@ def idle(fleet: Fleet) -> None:
 
 
 def starts(directory: Path, fleet: Fleet) -> None:
-    """From the start of the process until its /readyz says so; wall and CPU seconds."""
+    """Measure wall and CPU seconds from the process's start until /readyz succeeds."""
     singleton = (
         f'election = "singleton"\ninstance-identifier = "s"\nstate-dir = "{directory / "s"}"\n'
         f'control-socket = "{directory / "s.sock"}"\n{fleet.publisher}\n'

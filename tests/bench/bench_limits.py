@@ -81,8 +81,10 @@ def addresses_by_name(shape: str) -> dict[str, list[str]]:
 
 
 class Installation:
-    """Zone files without the new names. Further zones have one name each, which is published
-    already, and whose server can die."""
+    """Zone files without the new names.
+
+    Further zones each have one name that is already published, and whose server can fail.
+    """
 
     def __init__(self, directory: Path, shape: str) -> None:
         zones = SHAPES[shape][0]
@@ -151,7 +153,7 @@ def cpu_s(work: Callable[[], object]) -> float:
 
 
 def parsed_mb(config: Path) -> float:
-    """Of an interpreter that has parsed the configuration."""
+    """Return the memory of an interpreter that has only parsed the configuration."""
     code = "import sys, tomllib; _ = tomllib.load(open(sys.argv[1], 'rb')); print(); input()"
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen([sys.executable, "-c", code, config], **pipes) as process:
@@ -193,7 +195,7 @@ def publish(installation: Installation) -> None:
 
 
 def verb_cpu_s(directory: Path, *words: str | Path, code: int) -> tuple[float, bytes]:
-    """Also what it prints. As installed: compiled before."""
+    """Return a command's CPU time and output, with precompiled bytecode as in an installation."""
     environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(directory / "compiled")}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     subprocess.run([*CLI, words[0], "--help"], env=environment, capture_output=True, check=True)

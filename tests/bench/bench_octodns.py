@@ -93,7 +93,7 @@ async def read(provider: OctodnsProvider) -> None:
 
 
 def measure(settings: dict[str, Any]) -> dict[str, tuple[float, float]]:
-    """Bare and ours, in milliseconds."""
+    """Return the times of the baseline and of dnslb, in milliseconds."""
     theirs = Rfc2136Provider("bench", **settings)
     ours = OctodnsProvider("octodns_bind.Rfc2136Provider", settings, TOKEN.owner_id)
     return {

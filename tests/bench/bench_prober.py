@@ -107,7 +107,7 @@ while True:
 
 
 class Cost(NamedTuple):
-    """Of one run: checks made, processor seconds, wall seconds."""
+    """The cost of one run: the number of checks, CPU seconds and wall seconds."""
 
     checks: int
     cpu_s: float
@@ -124,8 +124,11 @@ class Cost(NamedTuple):
 
 @contextlib.contextmanager
 def target(does: str = "close") -> Iterator[tuple[int, subprocess.Popen[str]]]:
-    """The port of a process that accepts, and closes; or it ``does`` "keep" connections, or answers
-    "http" before, or answers and has them "held"."""
+    """Start a target process, and provide its port.
+
+    By default it accepts and closes. ``does`` is "keep" to keep connections open, "http" to respond
+    before closing, or "held" to respond and keep them open.
+    """
     command = [sys.executable, "-S", "-c", KEEPING_SERVER if does == "held" else LISTENER, does]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
@@ -215,7 +218,7 @@ class Noting(CheckRunner[Probe]):
 def endpoints(
     port: int, count: int, interval_s: float, protocol: Protocol = "tcp", *, apart: bool = False
 ) -> MonitorList:
-    """``count`` different monitors of the one listener; ``apart``: each at another address."""
+    """Return ``count`` monitors of one listener; with ``apart``, each has its own address."""
     hosts = (f"127.1.{n // 250}.{n % 250 + 1}" if apart else "127.0.0.1" for n in range(count))
     return MonitorList(
         tuple(
@@ -268,7 +271,7 @@ async def probed(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
 
 
 def adoption_ms(count: int) -> dict[str, float]:
-    """How long what is done for ``count`` monitors in one piece holds the event loop up."""
+    """Return how long adopting ``count`` monitors at once blocks the event loop."""
     schedule = Schedule(concurrency=1000)
     wanted, same = endpoints(1, count, 30.0), endpoints(1, count, 30.0)
     works: dict[str, Callable[[], object]] = {
@@ -287,13 +290,13 @@ def adoption_ms(count: int) -> dict[str, float]:
 
 
 def memory_kb() -> int:
-    """Of this process, now."""
+    """Return this process's current memory use."""
     pages = int(Path("/proc/self/statm").read_text().split()[1])
     return pages * resource.getpagesize() // 1024
 
 
 async def held_costs(count: int) -> str:
-    """``count`` connections are held, then their server dies."""
+    """Measure ``count`` idle connections, and then the failure of their server."""
     with target("keep") as (port, server), select.epoll() as epoll:
         # Another port each time, as far as `IdleConnections` knows.
         monitors = [Monitor("https", "127.0.0.1", number + 1) for number in range(count)]

@@ -72,7 +72,7 @@ def wait_commit(cluster: Cluster, survivor: str, old: str, began: float) -> floa
 
 
 def wait_permitted(cluster: Cluster, names: list[str], term: int, began_wall: float) -> float:
-    """Seconds until somebody may write in a newer term, by the log of whoever may."""
+    """Return the seconds until a member logs that it may write in a newer term."""
     while True:
         for name in names:
             for at, found in MAY_WRITE.findall(cluster[name].log):
@@ -116,7 +116,7 @@ def follows(cluster: Cluster, name: str) -> bool:
 
 
 def commits(directory: Path) -> list[float]:
-    """As many bytes in one transaction of sqlite, set as ours is, and nothing else."""
+    """Commit as many bytes in one SQLite transaction with our settings, as a baseline."""
     database = sqlite3.connect(directory / "bare.sqlite", isolation_level=None)
     for pragma in ("locking_mode = exclusive", "journal_mode = wal", "synchronous = full"):
         database.execute(f"pragma {pragma}")

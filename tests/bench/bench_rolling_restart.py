@@ -46,13 +46,13 @@ SITES, SIZE = 20, 10
 AWAY_S = (0.0, 0.02, 0.3, 1.0, 3.0)
 READY_S_MAX, RETURN_S_MAX = 120.0, 60.0
 FOLLOWED_S = 3.0
-"""After its server answers again, an address is looked for in DNS at least so long."""
+"""The minimum time for which an address is polled in DNS after its server recovers."""
 ASKED_S = 0.01
 SLOWER_S_MAX = 0.25
 
 
 class Resolver:
-    """Asks BIND for a name."""
+    """Queries BIND for a name."""
 
     def __init__(self, port: int) -> None:
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -70,8 +70,11 @@ class Resolver:
 
 @dataclass(eq=False)
 class Restart:
-    """``began_wall``: when it was drained or stopped; ``missing_at``: when it was last missing in
-    DNS. Monotonic, but for the first one."""
+    """One server's restart.
+
+    ``began_wall`` is the wall time at which it was drained or stopped. ``missing_at`` is when it
+    was last missing from DNS; this and the other times are monotonic.
+    """
 
     site: Site
     address: str
@@ -82,12 +85,14 @@ class Restart:
 
     @property
     def return_s(self) -> float:
-        """0 if the address was in DNS all the time since its server answered again."""
+        """Return the time to republish; 0 if the address was in DNS ever since its server
+        recovered.
+        """
         return max(0.0, self.missing_at - self.opened_at)
 
 
 class Followers:
-    """Looks for addresses in DNS, in a thread, until they have returned."""
+    """A thread that polls DNS for addresses until they are published again."""
 
     def __init__(self, port: int) -> None:
         self._resolver = Resolver(port)
@@ -114,7 +119,7 @@ class Followers:
 
 
 class Watch:
-    """Asks BIND for each name, and the daemon for what it holds back and has withdrawn."""
+    """Queries BIND for each name, and the daemon for its held changes and withdrawals."""
 
     def __init__(self, daemon: Dnslb) -> None:
         self.daemon = daemon
@@ -153,7 +158,7 @@ class Watch:
 
     @property
     def wrongly_withdrawn(self) -> list[str]:
-        """Why addresses left whose servers had not been restarted, or had returned."""
+        """Return the reasons for withdrawing addresses whose servers were not restarting."""
         found = []
         for (address, at_wall), reason in self.withdrawn.items():
             restart = self.restarts.get(address)
@@ -220,7 +225,7 @@ def measure(minutes: float, seed: int) -> Watch:
 
 
 def returns(restarts: Sequence[Restart]) -> list[float]:
-    """Of those that were missing at all."""
+    """Return the times to republish the addresses that were withdrawn."""
     return [one.return_s for one in restarts if one.return_s] or [0.0]
 
 

@@ -35,7 +35,7 @@ def own(i: int) -> str:
 
 
 class Files:
-    """Zone files without a name server: what the file says counts."""
+    """Zone files without a name server; the file's content counts as published."""
 
     def __init__(self, directory: Path, zones: int) -> None:
         self.directory = directory / "zones"
@@ -49,7 +49,7 @@ class Files:
         self.settings = f'provider = "file"\nfile-dir = "{self.directory}"\n'
 
     def has_shared(self, i: int) -> bool:
-        """Whether the shared address stands in zone ``i``."""
+        """Return whether zone ``i`` contains the shared address."""
         return SHARED.encode() + b"\n" in self.paths[i].read_bytes()
 
     def bare(self) -> float:
@@ -72,7 +72,7 @@ class Files:
 
 
 class Bind:
-    """A real BIND, asked by UDP."""
+    """A real BIND, queried by UDP."""
 
     def __init__(self, directory: Path, zones: int) -> None:
         self.names = [f"z{i}.example" for i in range(zones)]

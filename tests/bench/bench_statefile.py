@@ -39,7 +39,7 @@ def overwrite(descriptor: int, data: bytes) -> None:
 
 
 def rename(directory: Path, data: bytes) -> None:
-    """As it is done where a file is replaced whole."""
+    """Replace the whole file by renaming, as a baseline."""
     beside = os.open(directory / "new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     os.write(beside, data)
     os.fsync(beside)

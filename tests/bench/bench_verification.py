@@ -35,7 +35,7 @@ def expected(names: int) -> dict[RRsetKey, ExpectedRRset]:
 
 
 def bare_s(server: Named, times: int) -> list[float]:
-    """Question and answer over a socket of its own, without any library around it."""
+    """Time one query and response on a raw socket."""
     took = []
     for _ in range(times):
         wire = query(f"n0.{ZONE}", "A", 7)
@@ -49,7 +49,7 @@ def bare_s(server: Named, times: int) -> list[float]:
 
 
 class Run:
-    """A watch over these servers, which have everything already."""
+    """A verifier for servers that already have all the records."""
 
     def __init__(self, *servers: Named) -> None:
         finder = ServerFinder(DnsQueryClient(), named=tuple(server.address for server in servers))

@@ -121,7 +121,7 @@ async def all_at_once(work: Callable[[str], Awaitable[object]], zones: list[str]
 
 
 def replace(file: Path) -> None:
-    """The same steps on the disk, without any thought."""
+    """Perform the same disk operations without any processing, as a baseline."""
     data = file.read_bytes()
     beside = file.with_suffix(".new")
     descriptor = os.open(beside, os.O_WRONLY | os.O_CREAT, 0o600)

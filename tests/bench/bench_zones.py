@@ -90,7 +90,7 @@ class Bench:
         self.shared = self.world.settings.monitors.index_of[shared.monitor]
 
     def step(self, event: Event) -> tuple[list[Action], list[float]]:
-        """Also the seconds of all its steps but the longest, and of the longest."""
+        """Run a pass, and also return the time of its longest step and of all the others."""
         work, turns_s = self.world.controller.handle_event(event, self.world.now), [0.0, 0.0]
         while True:
             began = time.thread_time()
@@ -104,8 +104,9 @@ class Bench:
                 turns_s[1] = max(took_s, turns_s[1])
 
     def run(self, event: Event) -> list[list[float]]:
-        """Steps until nothing is left to do, answers together as the daemon takes them; how long
-        each pass took, as `step` says it."""
+        """Run passes until idle, batching results as the daemon does; return each one's `step`
+        times.
+        """
         world, taken = self.world, []
         waiting: deque[Event] = deque([event])
         while waiting or (world.controller.deadline() or math.inf) <= world.now.mono + 0.2:

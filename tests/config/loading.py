@@ -39,7 +39,7 @@ class Loader:
         argv: Sequence[str] = MINIMAL,
         environ: Mapping[str, str] | None = None,
     ) -> list[str]:
-        """Every mistake as it is told; empty when there is none."""
+        """Return all error messages; an empty result means that the configuration is valid."""
         try:
             self.load(toml, argv, environ)
         except ConfigProblems as problems:

@@ -126,8 +126,10 @@ class FenceSuite:
         assert await fence.read(ZONE) == NEXT
 
     async def mark(self, bench: FenceBench, token: FencingToken) -> None:
-        """Another installation marks the zone, which has no marker. Where the fence writes only
-        for its own owner id, the subclass knows another way."""
+        """Mark the unmarked zone as another installation would.
+
+        A subclass overrides this if its fence writes only its own owner ID.
+        """
         await fence_of(bench).take(ZONE, token)
 
     async def test_a_marker_that_is_gone_stops_the_writer(self, bench: FenceBench) -> None:

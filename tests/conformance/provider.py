@@ -49,7 +49,7 @@ def plan_for(reading: ZoneReading, wanted: Mapping[RRsetKey, RRset | None]) -> P
 
 
 class ProviderBench(Protocol):
-    """One provider, and what others may do to its zones behind its back."""
+    """One provider, and the external changes that a test can make to its zones."""
 
     @property
     def provider(self) -> Provider: ...
@@ -59,7 +59,7 @@ class ProviderBench(Protocol):
     async def set_cname(self, name: str, target: str) -> None: ...
 
     async def break_zone(self) -> None:
-        """From now on example.org cannot be read or written in any sense."""
+        """Make every further read and write of example.org fail."""
 
     async def foreign(self) -> object:
         """Everything in example.org but the addresses at WWW, API and NEW, and the serial."""
@@ -72,7 +72,7 @@ async def write(
 
 
 async def carry_out(provider: Provider, plan: Plan, token: FencingToken = TOKEN) -> None:
-    """What is wrong with a plan shows when it is prepared, or at the latest when it is sent."""
+    """Prepare and send a plan; an invalid one fails at either step."""
     write = await provider.prepare(plan, token)
     try:
         await write.send()
@@ -93,7 +93,7 @@ class ProviderSuite:
     async def test_rule_2_4_unfenced_provider_with_a_marker_declares_a_write_time_limit(
         self, bench: ProviderBench
     ) -> None:
-        """A new leader waits for that long."""
+        """Rule 2.4: a new leader waits for that long."""
         capabilities = bench.provider.capabilities
         assert capabilities.fenced or not capabilities.marked or capabilities.write_s_max > 0
 

@@ -69,8 +69,11 @@ def applied(*changes: StateChange) -> StoredState:
 
 
 class Bench(Protocol):
-    """``open``: a store as of a fresh process, which runs and may propose, and what it published.
-    ``start``: runs one until it is cancelled, or refuses."""
+    """Creates stores for the suite.
+
+    ``open`` provides a running store, as in a new process, and what it has published. ``start``
+    runs one until it is cancelled or fails.
+    """
 
     def open(self) -> AbstractAsyncContextManager[tuple[StateStore, Published]]: ...
 
@@ -79,12 +82,12 @@ class Bench(Protocol):
     def pass_time(self, seconds: float) -> None: ...
 
     async def break_ground(self) -> None:
-        """From now on nothing can be made durable."""
+        """Make all further writes to storage fail."""
 
     async def mend_ground(self) -> None: ...
 
     async def damage(self) -> None:
-        """What was made durable can be trusted no more."""
+        """Corrupt the stored state."""
 
 
 class Published(list[tuple[StoredState, float]]):
@@ -98,7 +101,7 @@ class Published(list[tuple[StoredState, float]]):
         self.news = trio.Event()
 
     async def wait_state(self, state: StoredState) -> float:
-        """Its age."""
+        """Wait for the state, and return its age."""
         with trio.fail_after(30):
             while not self or self[-1][0] != state:
                 await self.news.wait()
@@ -118,7 +121,7 @@ async def running(store: StateStore) -> AsyncIterator[Published]:
 
 
 class StateStoreSuite:
-    """Subclasses bring the fixture ``bench``."""
+    """The suite itself. Subclasses supply the fixture ``bench``."""
 
     @pytest.fixture
     def bench(self) -> Bench:

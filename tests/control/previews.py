@@ -14,7 +14,7 @@ from tests.doubles.operations import NOW
 
 
 def preview(status: Status, *orders: Mapping[str, object]) -> messages.Preview:
-    """Of commands that are given together."""
+    """Return the preview of commands that are given together."""
     ((*commands,),) = parse_preview_request(encode({"orders": [orders]}), NOW.wall)
     found = [one for one in find_targets(commands, status) if one is not None]
     changes = [*map(change_message, status.changes)]

@@ -32,9 +32,11 @@ AGAIN = re.compile(f"{MOVING.pattern}|after an event loop stall")
 
 
 class Cluster:
-    """All objects are in one namespace. ``pods``: those of the workload, by name. ``runs``: whether
-    they are started; what is executed in others succeeds. ``kept``: volumes of a member that was
-    there before, by its name."""
+    """The objects of one namespace, and their pods.
+
+    ``pods`` are the workload's, by name. ``runs`` is whether they are started; a command in a pod
+    that is not started always succeeds. ``kept`` has the volumes of earlier members, by name.
+    """
 
     def __init__(
         self, kube: Namespace, seal: Callable[..., Sealed], switch: Switch, directory: Path

@@ -18,7 +18,7 @@ Boot = Callable[..., dict[str, Host]]
 
 @pytest.fixture
 def seal(tmp_path: Path) -> Iterator[Seal]:
-    """Makes sealed roots, and ends them all with the test; skips where there can be none."""
+    """Create sandboxes that end with the test; skip the test if they are not supported."""
     if (why := cannot_seal()) is not None:
         pytest.skip(why)
     made: list[Sealed] = []
@@ -37,8 +37,7 @@ def seal(tmp_path: Path) -> Iterator[Seal]:
 
 @pytest.fixture
 def boot(tmp_path: Path) -> Iterator[Boot]:
-    """Starts hosts, by name and address, and ends them with the test; skips
-    where there can be none."""
+    """Start hosts by name and address that end with the test; skip it if they are not supported."""
     if (why := cannot_boot()) is not None:
         pytest.skip(why)
     hosts: dict[str, Host] = {}
@@ -60,7 +59,7 @@ def boot(tmp_path: Path) -> Iterator[Boot]:
 
 @pytest.fixture
 def switch(seal: Seal) -> Iterator[Switch]:
-    """Between sealed roots, where these can be."""
+    """Provide a network between sandboxes, if they are supported."""
     made = Switch()
     yield made
     made.close()

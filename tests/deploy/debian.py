@@ -20,7 +20,7 @@ PYTHON = "/usr/bin/python3"
 
 
 def cannot_build() -> str | None:
-    """Why there can be no package here, or None."""
+    """Return why the package cannot be built here, or None."""
     if shutil.which("dh") is None:
         return "there is no dh here (Debian: debhelper)"
     tried = subprocess.run([PYTHON, "-c", "import ensurepip"], capture_output=True, check=False)
@@ -28,7 +28,7 @@ def cannot_build() -> str | None:
 
 
 def build(directory: Path) -> Path:
-    """The package of dnslb, for the Python of this machine alone."""
+    """Build dnslb's package, for this machine's Python only."""
     code = "import sys; print('%d.%d' % sys.version_info[:2])"
     python = subprocess.run([PYTHON, "-c", code], capture_output=True, text=True, check=True)
     environ = {
@@ -52,7 +52,7 @@ def build(directory: Path) -> Path:
 
 
 def _needed(name: str) -> Iterator[Distribution]:
-    """All that is installed of what a package needs, without what only `kubernetes` does."""
+    """Return a package's installed dependencies, except those that only `kubernetes` needs."""
     todo, seen = [name], {"kubernetes"}
     yield distribution("kubernetes")
     while todo:
@@ -69,7 +69,7 @@ def _needed(name: str) -> Iterator[Distribution]:
 
 
 def _pack(installed: Distribution, directory: Path) -> None:
-    """Makes the wheel again. That of `kubernetes` has no modules, and needs nothing."""
+    """Rebuild a wheel. That of `kubernetes` is empty, and has no dependencies."""
     # Some are for Python 2, too, which comes first.
     *_, tag = re.findall("(?m)^Tag: (.*)$", installed.read_text("WHEEL") or "Tag: py3-none-any")
     metadata = installed.read_text("METADATA") or installed.read_text("PKG-INFO") or ""
@@ -88,7 +88,7 @@ def _pack(installed: Distribution, directory: Path) -> None:
 
 
 def later_release(package: Path, version: str) -> Path:
-    """The same with another version, and without the setting ``debug``."""
+    """Build the same package with another version, and without the setting ``debug``."""
     tree = package.parent / version
     subprocess.run(["dpkg-deb", "--raw-extract", package, tree], check=True)
     site = tree / FILES / "lib/python3/site-packages/dnslb"

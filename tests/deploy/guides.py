@@ -44,9 +44,9 @@ class Reply(NamedTuple):
 
 
 Program = Callable[[list[str], Path, str], Reply]
-"""Arguments, working directory, standard input."""
+"""A stub for a program, called with its arguments, working directory and standard input."""
 ELSEWHERE = ("curl", "docker", "helm", "kubectl", "podman", "scp", "ssh", "wget")
-"""Programs that would reach other machines: without a stand-in a guide's command fails."""
+"""Programs that would contact other machines; they fail unless the test provides a stub."""
 
 
 def _refuse(argv: list[str], directory: Path, stdin: str) -> Reply:
@@ -69,13 +69,15 @@ def section(page: str, heading: str) -> list[str]:
 
 
 def headings(page: str) -> list[str]:
-    """Of all sections that have commands."""
+    """Return the headings of all sections that have commands."""
     parts = re.split(r"(?m)^#+ ([^\n]+)\n\n", (ROOT / page).read_text())
     return [name for name, text in zip(parts[1::2], parts[2::2], strict=True) if "```sh\n" in text]
 
 
 def are_voters(members: Iterable[str], said: str) -> bool:
-    """Whether ``dnslbctl members`` has heard each of them, and of which version it is."""
+    """Return whether ``dnslbctl members`` shows recent contact with each of them, and its
+    version.
+    """
     return all(re.search(rf"(?m)^{m} .* voter .* {__version__} ", said) for m in members)
 
 
@@ -99,14 +101,15 @@ class Shell:
         self._thread.start()
 
     def close(self) -> None:
-        """Waits for its thread, which could else accept for the next shell: that may get the same
-        file descriptor."""
+        """Wait for the thread, which could otherwise accept on a descriptor that the next shell
+        reuses.
+        """
         self._socket.shutdown(socket.SHUT_RDWR)
         self._thread.join(PATIENCE_S)
         self._socket.close()
 
     def run(self, script: str) -> str:
-        """What it printed. Each line must succeed, as it must for whoever copies it."""
+        """Run the commands, and return their output. Every line must succeed."""
         done = subprocess.run(
             ["bash", "-euo", "pipefail", "-c", script],
             cwd=self._directory,

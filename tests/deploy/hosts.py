@@ -97,12 +97,15 @@ def blocks_of(guide: Path) -> Iterator[Block]:
 
 
 class CannotBoot(Exception):
-    """Systemd does not run here, as in a container that has no control groups of its own."""
+    """Systemd cannot run here, for example in a container without its own control groups."""
 
 
 class Host:
-    """``directory``: shared by all hosts of a test. ``names``: other hosts → their addresses.
-    ``has_packages``: dpkg can install there. Close it."""
+    """A host that runs systemd. The caller closes it.
+
+    ``directory`` is shared by all hosts of a test. ``names`` maps other hosts to their addresses.
+    ``has_packages`` lets dpkg install there.
+    """
 
     def __init__(
         self, directory: Path, name: str, names: Mapping[str, str], *, has_packages: bool
@@ -183,12 +186,15 @@ class Host:
 
     @property
     def pid(self) -> str:
-        """Of a process in its network."""
+        """Return the ID of a process in its network namespace."""
         return str(self._holder.pid)
 
     def wait(self) -> None:
-        """Until it has booted. While other hosts come and go, systemd may fail to make its control
-        group ("No such device"), so it gets more than one try."""
+        """Wait until the host has booted.
+
+        While other hosts start and stop, systemd may fail to create its control group ("No such
+        device"), so the boot is retried.
+        """
         tries = 1
         for in_time in looks():
             if self._supervisor.heard("READY"):
@@ -201,12 +207,14 @@ class Host:
                 raise CannotBoot(self._log.read_text()[-2000:])
 
     def _children(self) -> list[int]:
-        """The first is the first process of the host."""
+        """Return the child processes; the first is the host's PID 1."""
         found = Path(f"/proc/{self.pid}/task/{self.pid}/children").read_text()
         return [int(pid) for pid in found.split()]
 
     def run(self, script: str) -> str:
-        """As root in the source directory. Fails when a command does. Returns what it printed."""
+        """Run commands as root in the source directory, and return their output. Fails if one
+        fails.
+        """
         done = subprocess.run(
             [
                 *("nsenter", f"--target={self._children()[0]}", "--mount", "--uts", "--ipc"),
@@ -230,8 +238,9 @@ class Host:
         return done.stdout
 
     def close(self) -> None:
-        """Ends it as a power cut would. Its first process outlives the holder if only that is
-        killed."""
+        """Stop the host as a power cut would. Killing only the holder would leave its PID 1
+        running.
+        """
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             for child in self._children():
                 os.kill(child, signal.SIGKILL)
@@ -241,7 +250,9 @@ class Host:
         wait(self._is_gone)
 
     def _is_gone(self) -> bool:
-        """Its processes are killed with their first one, but a little later."""
+        """Return whether its processes have exited, which happens shortly after its PID 1 is
+        killed.
+        """
         for group in Path("/sys/fs/cgroup").glob(f"*/{self._machine}"):
             try:
                 for path in [*sorted(group.rglob("*/"), reverse=True), group]:
@@ -259,7 +270,7 @@ def wait(what: Callable[[], bool]) -> None:
 
 
 def cannot_boot() -> str | None:
-    """Why there can be no such host here, or None."""
+    """Return why such a host cannot run here, or None."""
     if shutil.which("systemd-nspawn") is None:
         return "there is no systemd-nspawn here (Debian: systemd-container)"
     return cannot_seal()

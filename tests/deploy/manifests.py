@@ -25,7 +25,7 @@ _REFERENCE = re.compile(r"\$\((\w+)\)")
 
 
 def kustomized(mode: str) -> list[Object]:
-    """Skips where there is no kubectl."""
+    """Render with kustomize; skip the test if kubectl is missing."""
     if (kubectl := shutil.which("kubectl")) is None:
         pytest.skip("there is no kubectl here")
     return documents(_said(kubectl, "kustomize", str(KUBERNETES / mode)))
@@ -60,7 +60,7 @@ def workload(objects: Sequence[Object]) -> Object:
 
 @functools.cache
 def _said(*command: str) -> str:
-    """``kubectl`` needs half a second of the processor to start."""
+    """Return a program's output. Starting ``kubectl`` takes half a second of CPU."""
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
@@ -74,7 +74,9 @@ class Pod:
         self._fields = {"metadata.name": name, "metadata.namespace": namespace}
 
     def environ(self, config_maps: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-        """``config_maps``: those that there are; a reference to another one must be optional."""
+        """Return the environment. A reference to a ConfigMap outside ``config_maps`` must be
+        optional.
+        """
         environ: dict[str, str] = {}
         for variable in self.container["env"]:
             source = variable.get("valueFrom", {})
@@ -91,7 +93,7 @@ class Pod:
         return environ
 
     def command(self, environ: Mapping[str, str], entrypoint: Sequence[str]) -> list[str]:
-        """``entrypoint``: the image's, where the pod has no command of its own."""
+        """Return the command line, with the image's ``entrypoint`` if the pod has no command."""
         words = [*self.container.get("command", entrypoint), *self.container.get("args", ())]
         return [_expanded(word, environ) for word in words]
 
@@ -106,7 +108,7 @@ class Pod:
 
     @property
     def mounts(self) -> dict[str, tuple[Object, Object]]:
-        """Path → (mount, volume); of a claim the volume has just its name."""
+        """Return (mount, volume) by path. A claim's volume has only its name."""
         volumes = {volume["name"]: volume for volume in self.spec["volumes"]}
         return {
             mount["mountPath"]: (mount, volumes.get(mount["name"], {"name": mount["name"]}))
@@ -114,12 +116,12 @@ class Pod:
         }
 
     def probe(self, name: str) -> tuple[int, str]:
-        """Port and path."""
+        """Return a probe's port and path."""
         get = self.container[name]["httpGet"]
         ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         return ports[get["port"]], get["path"]
 
 
 def _expanded(text: str, environ: Mapping[str, str]) -> str:
-    """``$(NAME)`` as Kubernetes replaces it: what is not known stays."""
+    """Expand ``$(NAME)`` as Kubernetes does, leaving unknown names unchanged."""
     return _REFERENCE.sub(lambda found: environ.get(found[1], found[0]), text)

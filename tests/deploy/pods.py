@@ -16,15 +16,17 @@ from tests.deploy.virtual_network import Switch
 from tests.patience import PATIENCE_S
 
 ENTRYPOINT = ("/opt/dnslb/bin/dnslb",)
-"""The image's, which stands there on its PATH."""
+"""The image's entry point, which is on its PATH."""
 PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
 Files = Mapping[str, bytes]
 
 
 class Running:
-    """One pod, from its volumes on. ``secrets``: name → its files. ``more``: what a kubelet mounts
-    without being asked. ``names``: what the cluster's DNS would say. ``kept``: volumes that were
-    there before, by where they are mounted."""
+    """A running pod and its volumes.
+
+    ``secrets`` has each Secret's files. ``more`` is what a kubelet mounts implicitly. ``names``
+    stands for the cluster's DNS. ``kept`` has existing volumes, by mount path.
+    """
 
     def __init__(
         self,
@@ -75,8 +77,10 @@ class Running:
         config_maps: Mapping[str, Mapping[str, str]] | None = None,
         more: Mapping[str, str] | None = None,
     ) -> None:
-        """``more``: variables that a kubelet sets without being asked. Once it has ended it can be
-        started again, with its volumes as they are."""
+        """Start the pod, or restart it with its existing volumes.
+
+        ``more`` has the variables that a kubelet sets implicitly.
+        """
         if self._process is None:
             switch.connect(self.sealed, self.address)
         self._environ = {**(more or {}), **self.pod.environ(config_maps or {})}
@@ -92,7 +96,7 @@ class Running:
         wait_until(what, self._process, self.log_file)
 
     def wait_probes(self, switch: Switch) -> None:
-        """Until each of them is answered, as from the node."""
+        """Wait until each probe succeeds when sent from the node."""
         for probe in PROBES:
             self.wait(partial(switch.succeeds, self.address, *self.pod.probe(probe)))
 

@@ -23,7 +23,9 @@ from tests.tidy import ROOT
 SEARCH = "/opt/dnslb/bin:/usr/bin:/bin:/usr/sbin:/sbin"
 PROGRAMS = ("dnslb", "dnslbctl", "raftadmin")
 WITH_US = ("setpriv", "--pdeathsig=KILL")
-"""What holds a root or a network ends with the tests, even if they are killed."""
+"""Makes the process that holds a sandbox or network exit with the tests, even if they are
+killed.
+"""
 _BEGIN = """
 set -eu
 mount -t tmpfs -o mode=755 none "$R"
@@ -57,7 +59,7 @@ exec sleep infinity
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """Who a process runs as."""
+    """The account that a process runs as."""
 
     name: str
     uid: int
@@ -77,7 +79,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A file that nobody may write."""
+    """A read-only file."""
 
     path: str
     content: bytes
@@ -90,7 +92,7 @@ ROOT_ACCOUNT = Account("root", 0, 0)
 
 @dataclass
 class Sealed:
-    """Made by `open`, ended with everything that runs in it by `close`."""
+    """A sandbox. `open` creates it, and `close` ends it with all its processes."""
 
     directory: Path
     accounts: Sequence[Account] = ()
@@ -99,7 +101,7 @@ class Sealed:
     addresses: Sequence[str] = ()
     hosts: Mapping[str, str] = field(default_factory=dict)
     programs: Sequence[str] = PROGRAMS
-    """Those of the project that are installed in /opt/dnslb/bin."""
+    """The project's programs that are installed in /opt/dnslb/bin."""
     _holder: subprocess.Popen[str] | None = None
     _started: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
@@ -187,14 +189,14 @@ class Sealed:
 
     @property
     def pid(self) -> str:
-        """Of the process that holds the namespaces."""
+        """Return the ID of the process that holds the namespaces."""
         assert self._holder is not None
         return str(self._holder.pid)
 
     # ------------------------------------------------------------------------------ processes
 
     def command(self, argv: Sequence[str], account: Account) -> list[str]:
-        """``argv`` as a command line of the host, without any privilege inside."""
+        """Return the host command line that runs ``argv`` in the sandbox without privileges."""
         groups = ",".join(map(str, account.groups))
         return [
             *("nsenter", f"--target={self.pid}", "--mount", "--net", "--"),
@@ -236,7 +238,7 @@ class Sealed:
 
 
 def cannot_seal() -> str | None:
-    """Why there can be no sealed root here, or None."""
+    """Return why a sandbox cannot be created here, or None."""
     if os.geteuid() != 0:
         return "only root may make the namespaces that this runs in"
     for program in ("unshare", "nsenter", "setpriv", "ip", "mount"):
@@ -249,12 +251,12 @@ def cannot_seal() -> str | None:
 
 
 def _path(program: str) -> str | None:
-    """Its path, whatever PATH the process in there is to have."""
+    """Return a program's absolute path, which is independent of the sandbox's PATH."""
     return shutil.which(program, path=os.environ["PATH"] + ":/usr/sbin:/sbin")
 
 
 def wait_until(what: Callable[[], bool], process: subprocess.Popen[bytes], log: Path) -> None:
-    """Fails when the process ends first, or nothing comes of it."""
+    """Wait for a condition; fail on a timeout, or if the process exits first."""
     for in_time in looks():
         if what():
             return
@@ -263,7 +265,7 @@ def wait_until(what: Callable[[], bool], process: subprocess.Popen[bytes], log: 
 
 
 def _outermost(paths: Iterable[Path]) -> list[str]:
-    """Without those that lie in another one; the project's own root last."""
+    """Return the paths that are not inside another one, with the project's root last."""
     kept: list[Path] = []
     for path in sorted(set(paths), key=lambda path: len(path.parts)):
         if not any(path.is_relative_to(other) for other in kept):

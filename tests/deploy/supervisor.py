@@ -11,7 +11,9 @@ from pathlib import Path
 
 
 class Supervisor:
-    """One for each process. ``said``: every message so far, its lines as a mapping."""
+    """The supervisor of one process. ``said`` has each message so far, with its lines as
+    a mapping.
+    """
 
     def __init__(self, directory: Path, name: str) -> None:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)

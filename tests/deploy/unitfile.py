@@ -18,7 +18,7 @@ _SPECIFIER = re.compile(r"%(.)")
 
 @dataclass(frozen=True)
 class Unit:
-    """``settings``: (section, key) → its values in their order."""
+    """A parsed unit. ``settings`` maps (section, key) to its values, in order."""
 
     name: str
     settings: Mapping[tuple[str, str], list[str]]
@@ -43,7 +43,9 @@ class Unit:
         return f"/run/credentials/{self.name}"
 
     def expanded(self, value: str) -> str:
-        """With the specifiers of systemd.unit(5) that the files use; KeyError for others."""
+        """Expand the specifiers of systemd.unit(5) that the files use. Raises KeyError
+        for others.
+        """
         meaning = {"d": self.credentials, "S": "/var/lib", "t": "/run", "%": "%"}
         return _SPECIFIER.sub(lambda found: meaning[found[1]], value)
 
@@ -55,7 +57,7 @@ class Unit:
 
     @property
     def environ(self) -> dict[str, str]:
-        """Of Environment=; what systemd adds is the caller's."""
+        """Return the variables of Environment=, without those that systemd adds."""
         pairs = (value.partition("=") for value in self.service("Environment"))
         return {name: value for name, _, value in pairs}
 

@@ -16,7 +16,7 @@ GATEWAY = "10.1.0.254"
 
 
 class Switch:
-    """``addresses``: of the bridge, where whoever looks from there is reached."""
+    """A bridge. ``addresses`` are its own, at which the test's servers are reachable."""
 
     def __init__(self, *addresses: str) -> None:
         self._links = 0
@@ -38,7 +38,7 @@ class Switch:
         self._holder.stdout.close()
 
     def place(self, address: str) -> Place:
-        """For servers and sockets at one of the bridge's addresses."""
+        """Return the namespace for servers and sockets at one of the bridge's addresses."""
         return Place(address, address, self._holder.pid)
 
     def connect(self, to: Sealed | Host, address: str) -> None:
@@ -53,7 +53,7 @@ class Switch:
             subprocess.run(["nsenter", f"--target={to.pid}", "--net", "ip", *words], check=True)
 
     def succeeds(self, address: str, port: int, path: str) -> bool:
-        """Whether a probe is answered with 200."""
+        """Return whether a probe gets the status 200."""
         connection = HTTPConnection(address, port, timeout=5)
         try:
             with self.place(GATEWAY).inside():

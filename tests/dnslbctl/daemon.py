@@ -31,14 +31,14 @@ from tests.patience import PATIENCE_S
 
 
 class StillClock(Clock):
-    """It is always `NOW`, so what is shown repeats exactly."""
+    """A clock that is always at `NOW`, so that output is repeatable."""
 
     def now(self) -> Now:
         return NOW
 
 
 class Daemon:
-    """``past``: what stands for the journal; None: there is none."""
+    """A fake daemon. ``past`` replaces the journal; None means that there is none."""
 
     def __init__(
         self,
@@ -104,7 +104,7 @@ class Daemon:
 
 @contextmanager
 def running(path: Path, status: Status, **given: object) -> Iterator[Daemon]:
-    """``given``: for `LoadBalancerLine`, but ``info`` and ``round_trip_s``."""
+    """Run a `Daemon`. ``given`` is passed to `Shown`, except for ``info`` and ``round_trip_s``."""
     info = given.pop("info", INFO)
     assert isinstance(info, InstanceInfo)
     round_trip_s: Any = given.pop("round_trip_s", no_round_trip)

@@ -31,7 +31,9 @@ from tests.patience import PATIENCE_S
 
 @dataclass
 class Member:
-    """``files`` None: without TLS. ``host``: where it listens, and as what it is addressed."""
+    """A fake member that listens and is addressed at ``host``, with TLS unless ``files``
+    is None.
+    """
 
     socket: Path
     files: TlsFiles | None = None
@@ -120,13 +122,13 @@ class Pki:
 
 
 def options(files: TlsFiles) -> list[str]:
-    """As dnslbctl takes them."""
+    """Return the TLS options for dnslbctl."""
     named: Mapping[str, Path | None] = {"ca": files.ca, "crt": files.cert, "key": files.key}
     return [word for name, path in named.items() for word in (f"--{name}", str(path))]
 
 
 class Tried:
-    """Runs dnslbctl or raftadmin in this process; what it gave."""
+    """Runs dnslbctl or raftadmin in this process, and returns its results."""
 
     def __init__(self, capfd: pytest.CaptureFixture[str]) -> None:
         self._capfd = capfd

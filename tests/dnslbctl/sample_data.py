@@ -46,7 +46,7 @@ from tests.doubles.operations import (
 
 @dataclass(frozen=True)
 class Scene:
-    """``availability``: what the journal says of it; None: there is no journal."""
+    """A daemon state. ``availability`` comes from the journal, and is None without one."""
 
     status: Status
     info: InstanceInfo = field(default_factory=lambda: INFO)

@@ -22,7 +22,9 @@ BLANK = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": Fals
 
 
 class GoHealthd:
-    """``monitors`` is announced as it stands. ``stored``: per agent, all posts, oldest first."""
+    """The healthd double. It announces ``monitors``; ``stored`` has each agent's posts, oldest
+    first.
+    """
 
     def __init__(self, files: TlsFiles, monitors: list[str]) -> None:
         self.monitors = monitors
@@ -32,7 +34,7 @@ class GoHealthd:
         self.port = 0
         self.changed = trio.Event()
         self.failing: int | None = None
-        """A status that every request is answered with, as if the store were in trouble."""
+        """If set, the status of every response, as if the store had failed."""
         self._context = server_context(files)
         self._given: dict[str, list[str]] = {}
 
@@ -60,7 +62,7 @@ class GoHealthd:
         return self.stored[agent][-1]
 
     async def wait_statuses(self, agent: str, *healthy: bool | None) -> list[dict[str, Any]]:
-        """The first post from now on that says so; None stands for a blank."""
+        """Wait for the next post with these statuses, and return it. None stands for a blank."""
         seen = 0
         while True:
             posts = self.stored.get(agent, [])
@@ -104,7 +106,7 @@ class GoHealthd:
         return Response()
 
     def _problem(self, body: bytes, given: list[str]) -> str | None:
-        """What a Go healthagent that fetched ``given`` would never have sent."""
+        """Return anything that a Go healthagent would never send after fetching ``given``."""
         statuses = json.loads(body)
         if not isinstance(statuses, list):
             return "not a list"

@@ -52,10 +52,10 @@ def _cname(name: str, target: str) -> RRset:
 
 
 class MemoryProvider:
-    """``zones``: each zone with its initial RRsets.
+    """An in-memory provider, in which ``zones`` has each zone's initial RRsets.
 
-    ``fence`` matters where the capabilities say ``marked``. ``writes`` holds the newest plans
-    that were carried out, ``calls`` counts what was asked.
+    ``fence`` is used if the capabilities include ``marked``. ``writes`` holds the most recently
+    applied plans, and ``calls`` counts the calls.
     """
 
     def __init__(
@@ -77,11 +77,11 @@ class MemoryProvider:
     # What a test may do behind the controller's back.
 
     def rrset(self, name: str, rtype: str) -> RRset | None:
-        """What stands there now."""
+        """Return the current RRset."""
         return self._zone_of(name).rrsets.get(RRsetKey(name, rtype))
 
     def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        """Somebody else changes an RRset, or takes it away."""
+        """Change or delete an RRset externally."""
         zone = self._zone_of(key.name)
         zone.rrsets.pop(key, None)
         if rrset is not None:
@@ -90,7 +90,7 @@ class MemoryProvider:
         zone.serial += 1
 
     def set_cname(self, name: str, target: str) -> None:
-        """Somebody else puts a CNAME at a name, in place of what was there."""
+        """Replace a name's records with a CNAME externally."""
         zone = self._zone_of(name)
         zone.rrsets = {k: r for k, r in zone.rrsets.items() if k.name != name}
         zone.rrsets[RRsetKey(name, CNAME)] = _cname(name, target)
@@ -105,7 +105,9 @@ class MemoryProvider:
         self._add_fault(call, _Fault(delay_s=seconds), times)
 
     def lose_next_answer(self, *, lands: bool) -> None:
-        """The next `send` raises `OutcomeUnknown`; ``lands``: the write took place all the same."""
+        """Make the next `send` raise `OutcomeUnknown`. With ``lands``, the write is still
+        applied.
+        """
         error = OutcomeUnknown("The write was sent and no answer came; reading again.")
         self._add_fault("send", _Fault(error=error, lands=lands), 1)
 
@@ -218,7 +220,7 @@ class MemoryProvider:
 
 
 class MemoryFence:
-    """`dnslb.ports.Fence`: compared and set at one instant."""
+    """A `dnslb.ports.Fence` with an atomic compare-and-set."""
 
     def __init__(self, zones: Mapping[str, _Zone], suffer: Callable[[], Awaitable[None]]) -> None:
         self._zones = zones
@@ -249,7 +251,7 @@ class MemoryFence:
 
 
 class PreparedMemoryWrite:
-    """A write that was compared once and will be compared again at its instant."""
+    """A prepared write, whose precondition is checked again when it is sent."""
 
     def __init__(self, provider: MemoryProvider, plan: Plan, token: FencingToken) -> None:
         self._provider = provider
@@ -260,5 +262,5 @@ class PreparedMemoryWrite:
         return await self._provider.apply(self._plan, self._token)
 
     async def aclose(self) -> None:
-        """Holds nothing."""
+        """Do nothing, because there are no resources to release."""
         await trio.lowlevel.checkpoint()

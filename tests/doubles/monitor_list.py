@@ -14,8 +14,11 @@ from dnslb.net.watchable import Watchable
 
 @dataclass
 class MemoryListStore:
-    """``errors``: what the next calls raise. ``prepare_s``, ``send_s``: how long they take.
-    ``sent``: every list that was put there; ``begun``: how many it was begun to send."""
+    """An in-memory store for the monitor list.
+
+    The next calls raise ``errors``, and take ``prepare_s`` or ``send_s``. ``sent`` has every list
+    that was written, and ``begun`` counts the writes that were started.
+    """
 
     stands: Watchable[MonitorList | None] = field(default_factory=lambda: Watchable(None))
     sent: list[MonitorList] = field(default_factory=list)

@@ -153,7 +153,9 @@ class Shelf(BaseProvider):  # type: ignore[misc]
 
 
 def write_everywhere(data: bytes) -> None:
-    """To the worker's channel, too: no class has a reason to, and none is kept from it."""
+    """Write to all descriptors, including the worker's channel, which nothing stops a
+    class doing.
+    """
     for descriptor in range(3, 12):
         try:
             os.write(descriptor, data)
@@ -167,7 +169,7 @@ def read_zone(path: Path) -> Zone:
 
 
 def change_zone(path: Path, name: str, rtype: str, rrset: list[Any] | None) -> None:
-    """By anybody. The file is replaced, so that a reader sees it old or new."""
+    """Change the zone by replacing its file atomically."""
     zone = read_zone(path)
     records = zone.setdefault(name, {})
     records.pop(rtype, None)

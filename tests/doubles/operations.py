@@ -103,7 +103,7 @@ def lb(
 
 
 def agent(name: str, monitors: MonitorList, votes: bytes, **given: object) -> AgentView:
-    """A fresh agent that said ``votes`` two seconds ago."""
+    """Build an agent that reported ``votes`` two seconds ago."""
     texts = {i: "connection refused" for i, vote in enumerate(votes) if vote == DOWN}
     report = Report(name, monitors, votes, NOW.mono - 2.0, NOW.wall - 2.0, reasons=decoded(texts))
     view = AgentView(
@@ -124,7 +124,9 @@ ANSWERED = ZoneView("example.org", WALL - 30, WALL - 90, False, 0, None, None, i
 
 
 def picture(*loadbalancers: LoadBalancerView, **given: object) -> Status:
-    """A status of these load balancers, whose agents said what the verdicts say."""
+    """Build a status of these load balancers, in which the agents' votes match the health
+    states.
+    """
     configured = [
         LoadBalancer(view.name, tuple(e.endpoint for e in view.endpoints)) for view in loadbalancers
     ]
@@ -190,10 +192,10 @@ def change(id_: str = "c0ffee01", **given: object) -> ChangeView:
 
 @dataclass
 class Shown:
-    """The ports `Operations` and `Cluster` over pictures that a test sets.
+    """Implements the ports `Operations` and `Cluster` with a status that the test sets.
 
-    ``answer`` and ``cluster_answer``: what `perform` and `execute` reply, or raise; None: as a
-    singleton does. ``commands``: what it was asked.
+    `perform` and `execute` return or raise ``answer`` and ``cluster_answer``; with None, they
+    behave as a singleton does. ``commands`` records their calls.
     """
 
     first: Status

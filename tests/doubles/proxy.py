@@ -42,7 +42,7 @@ LIES = (
 
 
 class Proxy:
-    """``delay_s``: how late each piece goes on to the client."""
+    """The proxy. It delays each chunk to the client by ``delay_s``."""
 
     def __init__(self, target_port: int, lies: Sequence[bytes] = LIES) -> None:
         self._target_port = target_port
@@ -59,7 +59,7 @@ class Proxy:
         return f"http://{HOST}:{self.port}"
 
     async def set(self, mode: Mode) -> None:
-        """From now on; but for "hold", what is open is cut off."""
+        """Change the mode, and close the open connections unless the new mode is "hold"."""
         self._mode = mode
         if mode == "refuse" and self._listening is not None:
             self._listening.cancel()

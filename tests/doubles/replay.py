@@ -32,7 +32,9 @@ _KEYS = ("at", "agent", "votes", "messages", "complete")
 
 @dataclass(frozen=True, slots=True)
 class RecordedReport:
-    """One line: by the monitors' URLs, since a monitor list may change."""
+    """One line of a recording. Votes are keyed by monitor URL, since the monitor list may
+    change.
+    """
 
     at_s: float
     agent: str
@@ -41,7 +43,9 @@ class RecordedReport:
     complete: bool = True
 
     def positioned(self, monitors: MonitorList) -> tuple[bytes, dict[int, Reason]]:
-        """Votes and messages against ``monitors``; what stands for none of them is left out."""
+        """Return votes and messages in the order of ``monitors``, omitting those for other
+        monitors.
+        """
         votes = bytes(self.votes.get(monitor.url, UNKNOWN) for monitor in monitors.monitors)
         messages = {
             index: decode_reason(self.messages[monitor.url])
@@ -158,7 +162,7 @@ def _by_monitor(value: object, key: str) -> dict[str, str]:
 
 
 class Replay:
-    """A `Source` that tells ``entries``, in the order of their times, once."""
+    """A `Source` that delivers each of ``entries`` once, in time order."""
 
     def __init__(self, entries: Iterable[RecordedReport], *, clock: Clock | None = None) -> None:
         self._entries = tuple(sorted(entries, key=lambda entry: entry.at_s))
@@ -167,11 +171,11 @@ class Replay:
 
     @classmethod
     def from_file(cls, path: Path, *, clock: Clock | None = None) -> Replay:
-        """Raises `ConfigError`."""
+        """Load a recording from a file. Raises `ConfigError`."""
         return cls(read_file(path), clock=clock)
 
     async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
-        """Tells the reports, then goes on to answer changes of ``monitors`` until cancelled."""
+        """Deliver the reports, then keep following changes of ``monitors`` until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow, deliver, monitors)
             start_at = self._clock.now().mono
@@ -206,7 +210,7 @@ class Replay:
 
 
 def read_file(path: Path) -> tuple[RecordedReport, ...]:
-    """A recording. Raises `ConfigError` that says what is wrong with the file, and where."""
+    """Read a recording. Raises `ConfigError` with the problem and its location."""
     try:
         with path.open("rb") as file:
             data = file.read(BYTES_MAX + 1)

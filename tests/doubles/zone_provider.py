@@ -18,8 +18,11 @@ from dnslb.model.election.lease import FencingToken, Takeover
 
 @dataclass
 class ScriptedProvider:
-    """``calls``: what was called, in order. The deques hold errors to raise, None for none;
-    ``*_s``: how long each call takes; ``before_gate``: run at the end of each `prepare`."""
+    """A provider with scripted errors and delays.
+
+    ``calls`` records the calls in order. The deques hold the errors to raise, or None for success.
+    ``*_s`` is each call's duration, and ``before_gate`` runs at the end of each `prepare`.
+    """
 
     capabilities: Capabilities = field(default_factory=Capabilities)
     zones: tuple[str, ...] = ("example.org",)
@@ -67,7 +70,7 @@ class ScriptedProvider:
 
 @dataclass
 class ScriptedFence:
-    """A fence as obedient as the provider; ``taken``: the tokens, in order."""
+    """A scripted fence. ``taken`` records the tokens in order."""
 
     taken: list[FencingToken] = field(default_factory=list)
     errors: deque[ProviderError | None] = field(default_factory=deque)

@@ -18,7 +18,9 @@ SHARED = "192.0.2.1"
 
 
 def all_withdrawn(names: int, later_s: float = 0.0) -> RecordDecisions:
-    """An address that so many names share died, after it had come and gone everywhere."""
+    """Build the decision for a failed address that many names share, and that has flapped
+    in all.
+    """
     luck = random.Random(names)
     lbs = [f"www.{luck.getrandbits(40):010x}.example" for _ in range(names)]
     lost: list[Member] = [(lb, SHARED) for lb in lbs]

@@ -29,9 +29,11 @@ DAY_S = 86400.0
 
 
 class Recording:
-    """A controller for a `World`. ``begin``: starts a new file. ``is_lost``: until then,
-    nothing can be written. ``guard_mono``: when the stored
-    memory of the guard was composed."""
+    """A recorded controller for a `World`.
+
+    ``begin`` starts a new file. If ``is_lost`` is set, nothing can be written until then.
+    ``guard_mono`` is when the stored state of the guard was built.
+    """
 
     def __init__(self, directory: Path, run: str, wall: float) -> None:
         self._controller = Controller()
@@ -78,13 +80,15 @@ class Recording:
 
 
 def record(world: World, directory: Path, run: str = "first") -> World:
-    """Before `World.start`."""
+    """Record the world's controller. Call this before `World.start`."""
     world.controller = Recording(directory, run, world.now.wall)
     return world
 
 
 def restarted(world: World, directory: Path, run: str, away_s: float, **options) -> World:
-    """A new process, ``away_s`` after the one before has ended. No agent has reported to it yet."""
+    """Start a new process ``away_s`` after the previous one ended. No agent has reported
+    to it yet.
+    """
     after = World(world.settings, records=world.records, state=world.state, markers=world.markers)
     after.now = world.now.later(away_s)
     guard_age_s = after.now.mono - world.controller.guard_mono
@@ -92,8 +96,11 @@ def restarted(world: World, directory: Path, run: str, away_s: float, **options)
 
 
 def live_through(world: World, seconds: float, seed: int) -> None:
-    """Endpoints die and return one by one and in crowds, agents fall silent, people drain, write by
-    hand and reload, writes fail, the lease goes and comes back."""
+    """Run a varied history.
+
+    Endpoints fail and recover singly and in groups, agents stop reporting, operators drain, edit
+    DNS and reload, writes fail, and the lease is lost and regained.
+    """
     chance = random.Random(seed)
     ends = world.now.mono + seconds
     hosts = [monitor.host for monitor in world.settings.monitors.monitors]
@@ -121,8 +128,11 @@ def live_through(world: World, seconds: float, seed: int) -> None:
 
 
 def have_trouble(world: World, directory: Path, turns: int, seed: int) -> World:
-    """Endpoints die and return while the process is killed, the lease changes, the event loop
-    stalls, and the DNS server refuses, fails, or does not answer. Returns the last process."""
+    """Run a history with faults, and return the last process.
+
+    Endpoints fail and recover while the process is killed, the lease changes, the event loop
+    stalls, and the DNS server refuses, fails or does not respond.
+    """
     chance = random.Random(seed)
     names = [[one.address for one in lb.endpoints] for lb in world.settings.loadbalancers]
     hosts = [address for addresses in names for address in addresses]
@@ -159,8 +169,10 @@ def have_trouble(world: World, directory: Path, turns: int, seed: int) -> World:
 
 
 class Pair:
-    """Two members of a cluster, with journals of their own in the directories ``a`` and ``b``. The
-    follower hears what the leader stores."""
+    """Two cluster members, with their journals in the directories ``a`` and ``b``.
+
+    The follower receives what the leader stores.
+    """
 
     def __init__(self, directory: Path, settings: Settings) -> None:
         first = World(settings)

@@ -30,7 +30,7 @@ class Authority:
         return authority
 
     def issue(self, name: str, *hosts: str, not_after: datetime.datetime | None = None) -> TlsFiles:
-        """Certificate and key in files of their own, trusting this CA."""
+        """Issue a certificate and key as separate files, with this CA as the trust anchor."""
         leaf = self.ca.issue_cert(*hosts, common_name=name, not_after=not_after)
         files = self._files(name)
         assert files.cert is not None
@@ -41,7 +41,7 @@ class Authority:
         return files
 
     def issue_with_uris(self, name: str, host: str, *uris: str) -> TlsFiles:
-        """The same, with URIs among the subject's alternative names."""
+        """Like `issue`, with URIs among the subject alternative names."""
         key = ec.generate_private_key(ec.SECP256R1())
         issuer_key = self._issuer_key()
         issuer = x509.load_pem_x509_certificate(self.ca.cert_pem.bytes())

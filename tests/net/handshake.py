@@ -16,7 +16,7 @@ HOST = "dns-a.example.org"
 async def meet(
     server: ssl.SSLContext, client: ssl.SSLContext, host: str = HOST
 ) -> tuple[PeerIdentity, str, str]:
-    """Who the server saw, and what each side says went wrong ('' for nothing)."""
+    """Return the client identity that the server saw, and each side's error ('' for none)."""
     ours, theirs = trio.testing.memory_stream_pair()
     client_stream = trio.SSLStream(ours, client, server_hostname=host)
     server_stream = trio.SSLStream(theirs, server, server_side=True)

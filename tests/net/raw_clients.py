@@ -42,7 +42,7 @@ SMALL = HttpLimits(
 
 @dataclass
 class House:
-    """A server with a handler for each kind of behaviour, and what it told its owner."""
+    """A server with a handler for each kind of behaviour, and a record of its callbacks."""
 
     limits: HttpLimits = SMALL
     errors: list[Exception] = field(default_factory=list)
@@ -126,7 +126,7 @@ def connect(
 
 
 async def read_all(stream: trio.abc.ReceiveStream) -> bytes:
-    """Everything until the server closes."""
+    """Read until the server closes the connection."""
     found = bytearray()
     async for data in stream:
         found += data
@@ -136,7 +136,9 @@ async def read_all(stream: trio.abc.ReceiveStream) -> bytes:
 async def ask(
     house: House, nursery: trio.Nursery, data: bytes, peer: PeerIdentity | None = None
 ) -> bytes:
-    """Sends ``data`` on a new connection and gives all that came until the server closed it."""
+    """Send ``data`` on a new connection, and return everything received until the server
+    closes it.
+    """
     stream = connect(house, nursery, peer)
     await stream.send_all(data)
     return await read_all(stream)
@@ -150,7 +152,7 @@ class GoodClient:
         self.h11 = h11.Connection(h11.CLIENT)
 
     async def ask(self, path: str = "/fine", body: bytes = b"") -> tuple[int, bytes]:
-        """Status and body of the answer."""
+        """Send a request, and return the response's status and body."""
         if self.h11.our_state is h11.DONE:
             self.h11.start_next_cycle()
         headers = [("Host", "x"), ("Content-Length", str(len(body)))]
@@ -176,7 +178,7 @@ class GoodClient:
 
 
 async def assert_prompt(client: GoodClient) -> None:
-    """Another client's request is answered without any time passing (by the mock clock)."""
+    """Assert that another client's request is served without any delay on the mock clock."""
     began_at = trio.current_time()
     assert await client.ask("/fine") == (200, b"fine\n")
     assert trio.current_time() == began_at

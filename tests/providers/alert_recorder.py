@@ -7,7 +7,7 @@ from dnslb.model.views.status import NO_FACTS, AlertFacts
 
 
 class Board:
-    """`dnslb.ports.Alerts`; severity and sentence by kind and subject."""
+    """Implements `dnslb.ports.Alerts`, and keeps each severity and text by kind and subject."""
 
     def __init__(self) -> None:
         self.rows: dict[tuple[str, str], tuple[str, str]] = {}

@@ -21,11 +21,16 @@ HEAL_S = 20.0
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One run: ``trouble_s`` of faults, then healing. ``members``: configurations change too,
-    ``burst`` at a time. ``rude``: single messages get lost or come twice. ``mixed``: who starts
-    again may do so with another profile. ``fault_s``: between two faults, on average. The rest is
-    for ablations. ``copies``: disks are copied, and later run in place of the true ones.
-    ``lost_disks``: so many voters lose their directories, and are added again in the end."""
+    """The parameters of one run, which has ``trouble_s`` of faults and then heals.
+
+    - ``members``: the membership also changes, ``burst`` changes at a time.
+    - ``rude``: single messages are lost or duplicated.
+    - ``mixed``: a member may restart with another timing profile.
+    - ``fault_s``: the mean time between two faults.
+    - ``copies``: disks are cloned, and the clones later replace the originals.
+    - ``lost_disks``: this many voters lose their directories, and are added again at the end.
+    - The other fields are for ablations.
+    """
 
     seed: int
     size: int = 5
@@ -90,7 +95,7 @@ class Chaos:
     def ask(
         self, member: RaftMember, act: Callable[[RaftMember, Now], Effects], what: str = ""
     ) -> None:
-        """An operator's or a client's wish, which may be refused."""
+        """Submit an operator's or a client's request, which may be refused."""
 
         def wish(one: RaftMember, now: Now) -> Effects:
             try:
@@ -105,7 +110,7 @@ class Chaos:
         self.cluster.event(member.id, wish)
 
     def propose_to(self, member: RaftMember, count: int = 1) -> None:
-        """So many commands in one event."""
+        """Propose this many commands in one event."""
         numbers = range(self.number + 1, self.number + 1 + count)
         self.number += count
         node = self.cluster.nodes[member.id]
@@ -220,7 +225,7 @@ class Chaos:
         self._cut(cut, f"partition {sorted(one for one in sides if sides[one])}")
 
     def _deafen(self) -> None:
-        """One way: somebody is heard and hears nothing, or the other way round."""
+        """Partition a member in one direction, so that it can only send or only receive."""
         victim = self._victim()
         others = [one for one in self.cluster.nodes if one != victim]
         if self.rng.random() < 0.5:
@@ -240,8 +245,9 @@ class Chaos:
         self.cluster.after(self.rng.uniform(0.3, 4), mend)
 
     def _usurp(self) -> None:
-        """Somebody who has long not heard the leader asks those who are about to forget it, and
-        has missed nothing that they would refuse it for."""
+        """Let an up-to-date member that has long lost the leader request votes from those
+        about to.
+        """
         leader = self.cluster.leader()
         if leader is None:
             return
@@ -261,7 +267,7 @@ class Chaos:
         self.cluster.after(self.rng.uniform(0.5, 1.8), lose_the_leader)
 
     def _mute(self) -> None:
-        """Nobody hears the leader, and it hears late what was answered before."""
+        """Drop the leader's messages, and delay the replies that are already on their way to it."""
         leader = self.cluster.leader()
         if leader is None:
             return
@@ -309,7 +315,7 @@ class Chaos:
         self.cluster.nodes[self._victim()].store.full = True
 
     def _wipe(self) -> None:
-        """Once, and never of who is needed: whoever lost more than a minority needs a person."""
+        """Wipe one disk once, unless the quorum needs it; that would require manual recovery."""
         leader = self.cluster.leader()
         if self.wiped or leader is None or not self.plan.members:
             return
@@ -318,7 +324,7 @@ class Chaos:
             self._lose(self.rng.choice(others))
 
     def _lose_disk(self) -> None:
-        """Of whoever still has one, needed or not."""
+        """Wipe the disk of any member that still has one, even if the quorum needs it."""
         self._lose(self.rng.choice(sorted(self.cluster.nodes.keys() - self.wiped)))
 
     def _lose(self, one: str) -> None:
@@ -326,7 +332,7 @@ class Chaos:
         self.cluster.wipe(one)
 
     def _replace_wiped(self) -> None:
-        """What the refusal says: remove_server, then add_voter."""
+        """Follow the refusal's advice: remove_server, then add_voter."""
         for leader in self.cluster.leaders():
             for one in sorted(self.wiped):
                 if self.cluster.nodes[leader.id].member is not leader:
@@ -349,8 +355,9 @@ class Chaos:
         cluster.after(rng.uniform(0.5, 3), lambda: self._restore(one, copy, tries=20))
 
     def _restore(self, one: str, copy: MemoryStore, tries: int) -> None:
-        """Runs it in the member's place, as soon as all others know a later run. Before that, and
-        where the copy is the only voter that it knows, nobody can tell
+        """Run the backup in the member's place, as soon as all others know a later run.
+
+        Before that, or if the clone is the only voter that it knows, it cannot be detected
         (`docs/operations/disaster-recovery.md`).
         """
         rng, cluster = self.copy_luck, self.cluster

@@ -55,8 +55,11 @@ class Numbers:
 
 @dataclass(eq=False)
 class Node:
-    """A machine: what stays (disk, clock) and what a start makes new (member, machine).
-    ``is_refused``: others know that this process runs on a copy of the member's disk."""
+    """A machine with persistent parts (disk, clock), and parts that each start creates.
+
+    ``is_refused`` means that the others know that this process runs on a clone of the member's
+    disk.
+    """
 
     id: str
     rate: float
@@ -82,8 +85,11 @@ class Node:
 
 @dataclass
 class Links:
-    """``cut``: pairs (from, to) of which nothing arrives; their streams end of it, but for
-    those of the cut that is in ``stays``."""
+    """The network's state.
+
+    ``cut`` has the pairs (from, to) whose messages are dropped. Their streams eventually close,
+    except for the partition in ``stays``.
+    """
 
     cut: set[tuple[str, str]] = field(default_factory=set)
     stays: set[tuple[str, str]] = field(default_factory=set)
@@ -92,10 +98,11 @@ class Links:
 
 
 class Cluster:
-    """``voters``: who is in the configuration that the first of them was bootstrapped with.
-    ``member``, ``journal``, ``lazy_disks``, ``forgets_names`` (a lost directory comes back under
-    its old incarnation), ``takes_copies`` (a copy of a disk counts as the member): what an
-    ablation leaves out."""
+    """A simulated cluster, whose first member was bootstrapped with ``voters``.
+
+    Ablations set ``member``, ``journal``, ``lazy_disks``, ``forgets_names`` (a lost directory keeps
+    its old incarnation) and ``takes_copies`` (a cloned disk counts as the member).
+    """
 
     def __init__(
         self,
@@ -222,14 +229,14 @@ class Cluster:
         node.paused_until = max(node.paused_until, self.true_s + seconds)
 
     def suspend(self, one: str, seconds: float) -> None:
-        """As `pause`, and trio's clock stands still as well; the boot clock goes on."""
+        """Like `pause`, but trio's clock also stops, while the boot clock keeps running."""
         self.note(f"{one} sleeps")
         self.pause(one, seconds)
         node = self.nodes[one]
         node.slept += node.rate * seconds
 
     def event(self, one: str, act: Callable[[RaftMember, Now], Effects]) -> None:
-        """An event at a member, now or when its pause is over; a crash in it is a crash."""
+        """Run an event at a member, now or after its pause. The member may crash during it."""
         node = self.nodes[one]
         member = node.member
         if member is None:
@@ -242,7 +249,7 @@ class Cluster:
         self._run(node, member, act)
 
     def _resume(self, node: Node) -> None:
-        """All that came while it stood still comes at once, in order."""
+        """Deliver everything that arrived during the pause, in order."""
         if node.paused_until > self.true_s:
             self.at(node.paused_until, lambda: self._resume(node))
             return
@@ -268,7 +275,7 @@ class Cluster:
         self.oracle.event(self, node, member, effects)
 
     def _watch(self, node: Node, starts: int) -> None:
-        """Ticks when the member says so."""
+        """Tick the member at its next deadline."""
         member = node.member
         if member is None or node.starts != starts:
             return
@@ -303,7 +310,9 @@ class Cluster:
         self.at(arrives, lambda: self._arrive(a, b, data, stream))
 
     def _arrive(self, a: str, b: str, data: bytes, stream: int) -> None:
-        """``stream`` 0: a message that a rude network brings on whatever stream there is."""
+        """Deliver a message. With ``stream`` 0, a faulty network injects it into any current
+        stream.
+        """
         if (a, b) in self.links.cut or self.streams.get((a, b)) is None:
             return
         if stream and self.streams[a, b] != stream:
@@ -338,7 +347,9 @@ class Cluster:
         self.event(one, lambda member, now: member.disconnected(peer, now))
 
     def _connect_missing(self) -> None:
-        """What dialling does, as soon as it can; a stream over a cut ends after a while."""
+        """Reconnect members as soon as possible, and eventually close streams across a
+        partition.
+        """
         ids = list(self.nodes)
         for i, a in enumerate(ids):
             for b in ids[i + 1 :]:
@@ -356,7 +367,7 @@ class Cluster:
         self.after(0.05, self._connect_missing)
 
     def _dial(self, a: str, b: str) -> bool:
-        """Whether either knows the other, and both live."""
+        """Return whether both members are running, and either knows the other."""
         one, other = self.nodes[a].member, self.nodes[b].member
         if one is None or other is None:
             return False
@@ -370,7 +381,9 @@ class Cluster:
         return self.takes_copies or (self._is_itself(one, other) and self._is_itself(other, one))
 
     def _is_itself(self, one: RaftMember, other: RaftMember) -> bool:
-        """As the other judges; a process that one refuses takes part nowhere."""
+        """Return whether the peer accepts this process. A refused process is excluded
+        everywhere.
+        """
         node, known = self.nodes[one.id], other.journal.accepted_run(one.id)
         if known and not one.journal.has_run(known) and not node.is_refused:
             self.note(f"{one.id} is refused as a copy")
@@ -400,7 +413,9 @@ class Cluster:
         )
 
     def wipe(self, one: str) -> None:
-        """Its directory is lost: it starts anew, as somebody else of the same name."""
+        """Lose the member's directory, so that it restarts as a new incarnation with the
+        same name.
+        """
         self.note(f"{one} loses its directory")
         node = self.nodes[one]
         self.crash(one, 0.5)

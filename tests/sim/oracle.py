@@ -22,12 +22,16 @@ if TYPE_CHECKING:
 
 
 class Broken(AssertionError):
-    """A property does not hold."""
+    """An invariant was violated."""
 
 
 class Oracle:
-    """``committed``: index → (term, command) as first committed anywhere, and in which term.
-    ``entries``: all that any log ever held: (index, term) → command and the term before it."""
+    """Checks the invariants.
+
+    ``committed`` maps each index to the (term, command) first committed there, and the term of that
+    commit. ``entries`` maps every (index, term) that any log held to its command and preceding
+    term.
+    """
 
     def __init__(self) -> None:
         self.leaders: dict[int, str] = {}
@@ -77,7 +81,7 @@ class Oracle:
                 self.acknowledged[number] = finished.index
 
     def _check_log(self, node: Node, member: RaftMember, entries: Sequence[RaftEntry]) -> None:
-        """Log matching: who has the same entry has the same before it; by induction all of it."""
+        """Check log matching: equal entries have equal predecessors, and so equal prefixes."""
         journal = member.journal
         for command, index, term in entries:
             before = journal.term_at(index - 1)
@@ -88,7 +92,7 @@ class Oracle:
                 raise Broken(f"{node.id} has another entry {index} of term {term} than others had")
 
     def _check_leaving(self, node: Node, effects: Effects) -> None:
-        """Durable votes and entries: what leaves rests on what the disk said that it has."""
+        """Check that each outgoing message depends only on votes and entries that are durable."""
         durable = node.store.newest
         facts, last = durable.hard_state, durable.entries[-1].position if durable.entries else 1
         for peer, message in effects.messages:
@@ -129,7 +133,7 @@ class Oracle:
                 raise Broken(f"{node.id} leads {member.term} without committed entry {index}")
 
     def _check_majority(self, node: Node, member: RaftMember) -> None:
-        """Votes that were given, and not votes that were counted."""
+        """Check the majority by the votes that were cast, not by the candidate's count."""
         entries = [one for one in member.configuration.members if one.suffrage == "voter"]
         durable = node.store.newest
         if durable.hard_state.voted == node.id:  # who is alone asks nobody
@@ -140,7 +144,7 @@ class Oracle:
             raise Broken(f"{node.id} leads term {member.term} by {given} votes of {len(entries)}")
 
     def _check_matches(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
-        """What a leader takes for acknowledged in its term is on the other's disk."""
+        """Check that what a leader counts as acknowledged in its term is on the follower's disk."""
         for entry in member.configuration.members:
             match, peer = member.match_of(entry.id), cluster.nodes[entry.id]
             key = (node.id, entry.id)
@@ -200,7 +204,7 @@ class Oracle:
                 )
 
     def final(self) -> None:
-        """After healing: nothing that anybody was told is lost."""
+        """Check after healing that nothing acknowledged was lost."""
         lost = sorted(self.acknowledged.keys() - set(self.applied))
         if lost:
             raise Broken(f"acknowledged and lost: {lost[:5]}")

@@ -25,6 +25,6 @@ __all__ = [
 
 @pytest.hookimpl
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Before the processes are forked that run the tests."""
+    """Preload dnslb before the test processes are forked."""
     if session.config.getoption("--workers") != "0":
         daemons.prepare()

@@ -54,9 +54,10 @@ ENDING = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
 
 
 class Process:
-    """``program`` with these arguments, to be handled like a `subprocess.Popen`.
+    """Runs ``program`` with these arguments, with the interface of `subprocess.Popen`.
 
-    ``mood``: one of `MOODS`. ``environ``: instead of ours."""
+    ``mood`` is one of `MOODS`, and ``environ`` replaces our environment.
+    """
 
     def __init__(
         self,
@@ -135,15 +136,14 @@ def ctl(socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
 
 
 def prepare() -> None:
-    """Begins to load what most tests need. The processes that are forked from this one share it."""
+    """Start preloading what most tests need. Processes forked from this one share it."""
     _server(LOADED)
     _server(LOADED_OF_OCTODNS)
 
 
 @functools.cache
 def _server(loaded: tuple[str, ...]) -> socket.socket:
-    """It ends with this process and those forked from it, which have the other end of its
-    socket."""
+    """Start the fork server, which exits when this process and its forks have closed its socket."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     command = [sys.executable, "-m", "tests.system.daemons", str(theirs.fileno()), *loaded]
     with theirs:
@@ -155,10 +155,11 @@ def _server(loaded: tuple[str, ...]) -> socket.socket:
 
 
 def serve(requests: socket.socket) -> None:
-    """Returns in each new process, with the name of what it is to be and arguments in `sys.argv`.
+    """Run the fork server. Returns in each child, with its program's name and with `sys.argv` set.
 
-    Each is in a group of its own, as workers are. So what ends the whole group of the tests must
-    not end this one, before it has seen that they are over and has ended the others."""
+    Each child has its own process group, as workers do. So a signal to the tests' group must not
+    end the server before it has seen them exit and has stopped its children.
+    """
     signal.pthread_sigmask(signal.SIG_BLOCK, ENDING)
     awake, wakes = socket.socketpair()
     awake.setblocking(False)
@@ -231,8 +232,7 @@ def become(request: bytes, files: list[int]) -> None:
 
 
 def steady() -> None:
-    """Members of a cluster keep a leader that is silent for less than four seconds: on a busy
-    machine a living one is."""
+    """Keep a leader through up to four seconds without contact, which a busy machine can cause."""
     from dnslb.election.raft import status
     from dnslb.election.raft.consensus import lease
 
@@ -243,7 +243,7 @@ def steady() -> None:
 
 
 def unhurried() -> None:
-    """AutoDNS is called as often as one likes."""
+    """Remove the rate limit on AutoDNS calls."""
     from dnslb.daemon import factory
 
     factory.AUTODNS_CALLS_PER_S_BESIDE = 1000.0

@@ -27,9 +27,12 @@ from tests.system.ports import HOST, free_port
 
 
 class Etcd:
-    """Started by its constructor, ended by `stop`. ``v2``, ``gateway``: which APIs it serves.
-    ``tls``: its certificate, and the CA of those that clients must show. ``peers``: the peer ports
-    of a cluster, of which it is member ``number``; it then starts without waiting for them."""
+    """An etcd process, started by the constructor and ended by `stop`.
+
+    ``v2`` and ``gateway`` select its APIs. ``tls`` has its certificate and the CA for client
+    certificates. ``peers`` are the peer ports of a cluster in which it is member ``number``; the
+    constructor then does not wait for the others.
+    """
 
     def __init__(
         self,
@@ -108,7 +111,7 @@ class Etcd:
             self._process = None
 
     def pause(self, paused: bool) -> None:
-        """Its connections stay, and nothing answers."""
+        """Pause the process, so that connections stay open but get no response."""
         assert self._process is not None
         self._process.send_signal(signal.SIGSTOP if paused else signal.SIGCONT)
 
@@ -119,7 +122,7 @@ class Etcd:
         self._http.close()
 
     def wipe(self) -> None:
-        """As if its disk was replaced."""
+        """Delete its data, as if its disk had been replaced."""
         self.stop()
         shutil.rmtree(self.directory / "data")
 
@@ -179,13 +182,15 @@ class Store:
         (self.server.delete if self.api == "v2" else self.server.delete3)(key)
 
     def report(self, agent: str, up: Mapping[str, bool | None], *, age_s: float = 0.0) -> None:
-        """What Go's healthd writes for a POST of an agent; see `stored`."""
+        """Write what Go's healthd writes for an agent's POST; see `stored`."""
         self.put(agent, stored(up, at=time.time() - age_s))
 
 
 def stored(up: Mapping[str, bool | None], *, at: float) -> str:
-    """The bytes of Go's healthd: ip:port → up, down, or None: not checked yet. It keeps
-    statuses as maps, whose keys Go writes in the alphabet's order; no spaces, whole seconds."""
+    """Return the bytes that Go's healthd stores for ip:port → up, down, or None (not checked yet).
+
+    Statuses are maps with sorted keys, without spaces, and with times in whole seconds.
+    """
     statuses: list[Mapping[str, object]] = []
     for address, healthy in up.items():
         host, _, port = address.rpartition(":")
@@ -203,7 +208,7 @@ def stored(up: Mapping[str, bool | None], *, at: float) -> str:
 
 
 def stored_list(statuses: Sequence[tuple[str, bool]], *, at: float) -> str:
-    """As `stored`, where one ip:port stands in several places."""
+    """Like `stored`, for a list in which one ip:port occurs several times."""
     parts = [json.loads(stored({a: up}, at=at))["Status"][0] for a, up in statuses]
     return json.dumps({"Status": parts, "Time": int(at)}, separators=(",", ":"))
 

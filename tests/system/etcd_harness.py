@@ -61,7 +61,7 @@ class Bench:
         return self.source.counters[what] == count
 
     async def wait(self, what: Callable[[], bool]) -> None:
-        """Until it is so; patience only bounds a failing test."""
+        """Wait until the condition holds. The timeout only bounds a failing test."""
         end = time.monotonic() + PATIENCE_S
         while not what():
             assert time.monotonic() < end, (self.rows, self.source.counters, self.reports[-2:])
@@ -77,7 +77,7 @@ class Bench:
         await self.wait(lambda: self.source._live_at_mono is not None)
 
     async def put_list(self) -> None:
-        """As the lease holder's worker does."""
+        """Write the monitor list as the lease holder's worker does."""
         with trio.fail_after(PATIENCE_S):
             prepared = await self.source.prepare(self.monitors.value)
             if prepared is not None:
@@ -86,7 +86,7 @@ class Bench:
 
 @pytest.fixture
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Waits between tries are short: for tests of what happens, not of pace."""
+    """Shorten the retry delays, for tests that do not concern timing."""
     monkeypatch.setattr(source, "STABLE_S", 0.3)
     monkeypatch.setattr(source, "_AGAIN", Backoff(first_s=0.05, max_s=0.2))
 

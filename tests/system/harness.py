@@ -35,7 +35,7 @@ mail   IN   A   192.0.2.77   ; nor this
 
 
 def metric(port: int, name: str) -> float | None:
-    """Of a daemon's metrics one that has no labels; None where it is absent."""
+    """Return the value of a daemon's unlabelled metric, or None if it is absent."""
     with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S) as answer:
         lines = answer.read().decode().splitlines()
     values = [float(line.split()[1]) for line in lines if line.startswith(f"{name} ")]
@@ -43,7 +43,7 @@ def metric(port: int, name: str) -> float | None:
 
 
 class Endpoint:
-    """An HTTP service that is up, down (refuses) or hanging (accepts and never answers)."""
+    """An HTTP service that is up, down (refuses) or hanging (accepts and never responds)."""
 
     def __init__(self, place: Place = HERE) -> None:
         self.place = place
@@ -158,7 +158,9 @@ class Stage:
         return ctl(self.socket, *arguments)
 
     def json(self, what: str) -> Any:
-        """What ``dnslbctl --json`` shows of it, without a process for it; raises `Failed`."""
+        """Return what ``dnslbctl --json`` would print, without starting a process. Raises
+        `Failed`.
+        """
         return Client(str(self.socket), 30.0).get(f"/{what}").value
 
     def _answers(self) -> bool:
@@ -169,20 +171,20 @@ class Stage:
         return True
 
     def answer(self) -> set[str]:
-        """The last octets of what the zone file answers for www."""
+        """Return the last octets of www's addresses in the zone file."""
         zone = dns.zone.from_file(str(self.zone), origin="example.org.", relativize=False)
         found = zone.get_rdataset("www.example.org.", dns.rdatatype.A)
         return {r.to_text().rpartition(".")[2] for r in found} if found else set()
 
     def wait(self, what: Callable[[], bool], patience_s: float = PATIENCE_S) -> None:
-        """Until it is so; patience only bounds a failing test."""
+        """Wait until the condition holds. The timeout only bounds a failing test."""
         for in_time in looks(patience_s):
             if what():
                 return
             assert in_time, self.log[-2000:]
 
     def wait_row(self, kind: str) -> dict[str, Any]:
-        """The attention row of this kind, as it is when there is one: it may end at any time."""
+        """Wait for an alert of this kind, and return it; it may resolve at any time."""
         rows: list[dict[str, Any]] = []
 
         def is_there() -> bool:
@@ -194,7 +196,7 @@ class Stage:
         return row
 
     def wait_answer(self, *octets: str) -> None:
-        """Until the file has these addresses, and the daemon knows that it wrote them."""
+        """Wait until the file has these addresses, and the daemon knows that it wrote them."""
         self.wait(lambda: self.answer() == set(octets) == self._known())
 
     def _known(self) -> set[str]:

@@ -14,7 +14,9 @@ _UPDATE = 5
 
 
 class HoldingProxy:
-    """Close it. ``port``: where it listens; ``held``: set while an update is held back."""
+    """The proxy, which listens on ``port``; the caller closes it. ``held`` is set during
+    a delay.
+    """
 
     def __init__(self, upstream: tuple[str, int]) -> None:
         self._upstream = upstream
@@ -62,7 +64,7 @@ class HoldingProxy:
                 threading.Thread(target=target, args=ends, daemon=True).start()
 
     def _upward(self, client: socket.socket, server: socket.socket) -> None:
-        """Message by message (RFC 1035 4.2.2)."""
+        """Forward to the server message by message (RFC 1035 4.2.2)."""
         with client, server:
             try:
                 while size := _exactly(client, 2):
@@ -88,7 +90,7 @@ def _pipe(source: socket.socket, target: socket.socket) -> None:
 
 
 def _exactly(source: socket.socket, size: int) -> bytes:
-    """So many bytes; fewer when the other side ended."""
+    """Read this many bytes, or fewer if the peer closes the connection."""
     data = b""
     while len(data) < size and (more := source.recv(size - len(data))):
         data += more

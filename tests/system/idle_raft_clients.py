@@ -17,7 +17,7 @@ from pathlib import Path
 from dnslb.election.raft.network.handshake import MAGIC
 
 CONNECTIONS = 250
-"""More from each address than a port has places for one (`PortLimits`)."""
+"""More connections per address than the port allows (`PortLimits`)."""
 SPARE_FILES = 200
 # Of one host's many addresses; members come from the first one, too.
 SOURCES = ("127.0.0.1", "127.0.0.2")
@@ -26,13 +26,13 @@ Guest = Callable[[socket.socket, int], socket.socket]
 
 
 def silent(one: socket.socket, number: int) -> socket.socket:
-    """Slow in the handshake: none, or a part of the first message."""
+    """Stall in the TLS handshake, sending nothing or only part of the first message."""
     one.sendall(HELLO[: number % len(HELLO)])
     return one
 
 
 def half_greeted(pair: Path) -> Guest:
-    """Through the handshake with a certificate that is no member's, and then a part of MAGIC."""
+    """Complete the handshake with a non-member's certificate, and send only part of MAGIC."""
     context = ssl.create_default_context(cafile=str(pair.parent / "ca.crt"))
     context.load_cert_chain(f"{pair}.crt", f"{pair}.key")
 
@@ -49,7 +49,7 @@ def half_greeted(pair: Path) -> Guest:
 
 
 class Siege:
-    """One kind of guest from one address: as many as may be stay, and come again when sent away."""
+    """Keeps as many connections of one kind from one address as allowed, and reconnects."""
 
     def __init__(self, port: int, source: str, guest: Guest, many: int) -> None:
         self.came = 0
@@ -89,7 +89,7 @@ class Siege:
 
 @contextlib.contextmanager
 def besieged(pair: Path, *ports: int) -> Iterator[list[Siege]]:
-    """As long as it lasts. ``pair``: of somebody who is no member."""
+    """Keep the idle connections open within the context. ``pair`` is a non-member's certificate."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = CONNECTIONS + SPARE_FILES
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(max(soft, wanted), hard), hard))

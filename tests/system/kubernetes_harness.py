@@ -32,7 +32,9 @@ LEASE_S, DEADLINE_S, RETRY_S = 6, 4.0, 0.5
 
 
 class Server:
-    """The real API server behind a relay, so that one test can make it hang or go away."""
+    """The real API server behind a relay, so that one test can make it hang or become
+    unreachable.
+    """
 
     def __init__(self, kube: Namespace) -> None:
         self.namespace = kube.name
@@ -106,8 +108,11 @@ class Replica:
 
 
 class Fleet:
-    """``publisher``: top-level keys that name a provider, with the name of the replica in place of
-    {member}; ``more``: of all replicas."""
+    """Real replicas.
+
+    ``publisher`` has the top-level keys for a provider, with {member} replaced by the replica's
+    name. ``more`` applies to all replicas.
+    """
 
     def __init__(
         self,
@@ -191,16 +196,16 @@ class Fleet:
         return ctl(self.replicas[name].socket, *arguments)
 
     def status(self, name: str) -> Any:
-        """Without a process for it; raises `Failed`."""
+        """Return the status without starting a process. Raises `Failed`."""
         return Client(str(self.replicas[name].socket), 10.0).get("/status").value
 
     def row(self, name: str, kind: str) -> str:
-        """The sentence of the attention row of this kind; "" without one."""
+        """Return the text of the alert of this kind, or "" if there is none."""
         rows = self.status(name)["attention"]
         return next((row["sentence"] for row in rows if row["kind"] == kind), "")
 
     def holder(self, *, but: str = "") -> str:
-        """The replica that may write, as its own status says, once there is one."""
+        """Wait for a replica whose status shows that it may write, and return it."""
         found: list[str] = []
 
         def look() -> bool:
@@ -212,7 +217,7 @@ class Fleet:
         return found[-1]
 
     def wait(self, what: Callable[[], bool], patience_s: float = PATIENCE_S) -> None:
-        """Until it is so; patience only bounds a failing test."""
+        """Wait until the condition holds. The timeout only bounds a failing test."""
         wait_for(self.replicas.values, what, patience_s)
 
 

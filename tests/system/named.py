@@ -42,8 +42,10 @@ CNAME_POLICY = POLICY.replace("A AAAA", "A AAAA CNAME")
 
 @dataclass(frozen=True, slots=True)
 class NamedZone:
-    """``records`` follow the usual head; ``options`` take the place of the usual policy, in
-    which ``%(zone)s`` is the zone's name."""
+    """A zone whose ``records`` follow the default header.
+
+    ``options`` replace the default update policy; ``%(zone)s`` in them is the zone's name.
+    """
 
     name: str
     records: str = ""
@@ -130,7 +132,7 @@ class Named:
             pytest.fail(f"named did not start:\n{self.log[-3000:]}")
 
     def stop(self) -> None:
-        """Ends it at once; a zone's journal stays, as after a crash."""
+        """Kill the server. A zone's journal remains, as after a crash."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -165,7 +167,7 @@ class Named:
         return self.transfer(zone).get_soa().serial
 
     def change(self, zone: str, edit: Callable[[dns.update.UpdateMessage], object]) -> None:
-        """Somebody else changes the zone: ``edit`` fills an update, which is sent."""
+        """Change the zone externally, with an update that ``edit`` fills in."""
         update = dns.update.UpdateMessage(zone, keyring=dns_key(ADMIN))
         edit(update)
         with self.place.inside():
@@ -173,7 +175,7 @@ class Named:
         assert answer.rcode() == dns.rcode.NOERROR, dns.rcode.to_text(answer.rcode())
 
     def transfer(self, zone: str) -> dns.zone.Zone:
-        """The zone as it is, whole."""
+        """Return the whole zone by transfer."""
         whole = dns.zone.Zone(zone, relativize=False)
         query, _ = dns.xfr.make_query(whole, keyring=dns_key(ADMIN))
         with self.place.inside():

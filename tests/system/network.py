@@ -26,8 +26,10 @@ _CUT_PRIORITY = 100
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a process runs or a socket is made; without a ``pid`` here, on loopback.
-    ``host``: what a certificate and an address call it."""
+    """A network namespace for processes and sockets; without a ``pid``, our own loopback.
+
+    ``host`` is its name in certificates and addresses.
+    """
 
     address: str = "127.0.0.1"
     host: str = "localhost"
@@ -35,16 +37,16 @@ class Place:
 
     @property
     def namespaces(self) -> tuple[str, ...]:
-        """What a process has to `enter` to be there."""
+        """Return the namespaces that a process must `enter` to run there."""
         return () if self.pid is None else (f"/proc/{self.pid}/ns/net",)
 
     @property
     def command(self) -> tuple[str, ...]:
-        """What stands before a command that is to run there."""
+        """Return the prefix for a command that is to run there."""
         return ("nsenter", f"--net={self.namespaces[0]}", "--") if self.namespaces else ()
 
     def inside(self) -> AbstractContextManager[None]:
-        """The sockets that this thread makes meanwhile are there for good."""
+        """Create this thread's sockets in the namespace for the duration of the context."""
         return _visiting(self.namespaces[0]) if self.namespaces else contextlib.nullcontext()
 
 
@@ -53,7 +55,9 @@ HERE = Place()
 
 @dataclass(eq=False)
 class Network:
-    """Close it. Each host has an address, and reaches the others through the router."""
+    """Hosts that each have an address, and reach the others through a router. The caller
+    closes it.
+    """
 
     places: dict[str, Place] = field(default_factory=dict)
     _holders: list[subprocess.Popen[bytes]] = field(default_factory=list)
@@ -94,11 +98,11 @@ class Network:
     # -------------------------------------------------------------------------------- cutting
 
     def cut(self, *ways: tuple[str, str]) -> None:
-        """What the first sends to the second is lost, for each of ``ways``."""
+        """Drop the packets from the first host to the second, for each of ``ways``."""
         self._change("add", ways)
 
     def heal(self, *ways: tuple[str, str]) -> None:
-        """Takes the same cuts back."""
+        """Undo the same cuts."""
         self._change("delete", ways)
 
     def _change(self, verb: str, ways: tuple[tuple[str, str], ...]) -> None:
@@ -130,7 +134,7 @@ def _run(place: Place, *command: str, given: str = "") -> None:
 
 @contextlib.contextmanager
 def _visiting(namespace: str) -> Iterator[None]:
-    """This thread alone enters, and comes back."""
+    """Enter the namespace with this thread only, and leave it afterwards."""
     with open("/proc/thread-self/ns/net", "rb") as home:
         enter(namespace)
         try:
@@ -140,7 +144,7 @@ def _visiting(namespace: str) -> Iterator[None]:
 
 
 def enter(namespace: str) -> None:
-    """This thread works there from now on."""
+    """Move this thread into the namespace."""
     with open(namespace, "rb") as there:
         _set_namespace(there.fileno())
 

@@ -29,7 +29,7 @@ RRset = dict[str, Any]
 
 
 def rrset(name: str, rtype: str, *contents: str, ttl: int = 60) -> RRset:
-    """As PowerDNS's API takes and gives it; ``name`` without its last dot. None: it goes."""
+    """Build an RRset for PowerDNS's API. ``name`` has no final dot, and None deletes the RRset."""
     records = [{"content": content, "disabled": False} for content in contents]
     return {"name": f"{name}.", "type": rtype, "ttl": ttl, "records": records}
 
@@ -78,7 +78,7 @@ zone-metadata-cache-ttl=0
             pytest.fail(f"PowerDNS did not start:\n{self._log.read_text()[-3000:]}")
 
     def stop(self) -> None:
-        """Ends it at once."""
+        """Kill the server."""
         self._process.kill()
         self._process.wait()
 
@@ -88,12 +88,12 @@ zone-metadata-cache-ttl=0
             self.ask("DELETE", f"/{zone['id']}")
 
     def add(self, zone: str, *rrsets: RRset, **fields: Any) -> None:
-        """``fields``: others of the zone, such as its kind."""
+        """Add a zone. ``fields`` are its further fields, such as its kind."""
         whole = {"name": f"{zone}.", "kind": "Native", "nameservers": ["ns.example.net."]}
         self.ask("POST", "", whole | {"rrsets": rrsets} | fields)
 
     def change(self, zone: str, *rrsets: RRset) -> None:
-        """Somebody else writes. An RRset without records goes."""
+        """Change the zone externally. An RRset without records is deleted."""
         changes = [{**one, "changetype": "REPLACE"} for one in rrsets]
         self.ask("PATCH", f"/{zone}.", {"rrsets": changes})
 
@@ -107,7 +107,7 @@ zone-metadata-cache-ttl=0
             )
 
     def records(self, zone: str) -> dict[tuple[str, str], tuple[int, list[str]]]:
-        """By name and type, without the SOA, whose serial rises; the disabled ones begin with #."""
+        """Return the records by name and type, except the SOA. Disabled ones begin with #."""
         whole = self.ask("GET", f"/{zone}.")
         return {
             (one["name"].removesuffix("."), one["type"]): (
@@ -153,6 +153,6 @@ def pdns_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pdns]:
 
 @pytest.fixture
 def pdns(pdns_server: Pdns) -> Iterator[Pdns]:
-    """Without any zone."""
+    """The shared server, without any zones."""
     yield pdns_server
     pdns_server.clear()

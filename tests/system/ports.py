@@ -18,7 +18,7 @@ _FIRST, _END, _BLOCK = 10_000, 32_000, 200
 
 
 def free_port() -> int:
-    """Free for TCP and UDP alike; no other test process gets it while this one lives."""
+    """Return a port that is free for TCP and UDP, and reserved for this test process."""
     for port in itertools.islice(_ports(), _BLOCK):
         if _is_free(port):
             return port
@@ -27,7 +27,7 @@ def free_port() -> int:
 
 @functools.cache
 def _ports() -> Iterator[int]:
-    """This process's block, round and round: a port comes again after all the others."""
+    """Cycle through this process's block of ports."""
     for first in range(_FIRST, _END, _BLOCK):
         claim = socket.socket(socket.AF_UNIX)
         try:

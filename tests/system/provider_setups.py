@@ -37,7 +37,7 @@ OURS = ("A", "AAAA")
 
 
 class Ground(Protocol):
-    """``toml``: top-level keys that name this provider."""
+    """A zone at a provider. ``toml`` has the top-level keys that select the provider."""
 
     toml: str
 
@@ -54,11 +54,11 @@ class Ground(Protocol):
         """Everything but the marker and the addresses below www, to be compared."""
 
     def version(self) -> object:
-        """What differs after any write at all."""
+        """Return a value that changes with every write."""
 
 
 class BindGround:
-    """``members``: each has a key of its own; the configuration names its file with {member}."""
+    """A zone at BIND. Each of ``members`` has its own key, whose path contains {member}."""
 
     def __init__(
         self,
@@ -133,7 +133,7 @@ class BindGround:
 
 
 class AutoDnsGround:
-    """Close it."""
+    """A zone at the AutoDNS double. The caller closes it."""
 
     def __init__(self) -> None:
         self.api = AutoDns()
@@ -209,7 +209,7 @@ class AutoDnsGround:
 
 @pytest.fixture
 def unhurried(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Calls of this process come as fast as they can: for tests of what is said, not of pace."""
+    """Remove this process's rate limit, for tests that do not concern timing."""
     monkeypatch.setattr(AutoDns, "limiter_at_start", False)
     monkeypatch.setattr(factory, "AUTODNS_CALLS_PER_S_BESIDE", 1000.0)
 
@@ -218,7 +218,7 @@ def unhurried(monkeypatch: pytest.MonkeyPatch) -> None:
 def ground(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Ground]:
-    """One of each."""
+    """Provide each kind of provider in turn."""
     monkeypatch.setenv("DNSLB_TEST_PASSWORD", PASSWORD)
     if request.param == "bind":
         yield BindGround(tmp_path, request.getfixturevalue("named"))

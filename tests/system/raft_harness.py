@@ -34,11 +34,11 @@ MOVING = re.compile(
     "|before it could transfer|knows of no leader|cannot find a leader|no leader is known"
     "|is no longer the leader; nothing was changed"
 )
-"""How a member refuses while the leadership moves; on a busy machine it does at any time."""
+"""The refusals during a change of leader, which can happen at any time on a busy machine."""
 
 
 class Seat:
-    """One member: what outlives its process."""
+    """One member, with the state that survives its process."""
 
     def __init__(self, directory: Path, name: str, place: Place) -> None:
         self.name = name
@@ -59,12 +59,16 @@ class Seat:
 
 
 class Cluster:
-    """All seats run as members once `form` was called. ``lb``: more keys of the load balancer.
-    ``certificates``: name → the path of a pair without its ending, ca.crt beside it. ``places``:
-    where members run, by name; ``web``: where the endpoints do. ``profile``: one of dnslb's, which
-    lose leaders on a busy machine, or "steady" (`daemons.steady`). ``lacking``: name → endpoints,
-    counted from 1, that its configuration does not have. ``tables``: TOML in place of the load
-    balancer with ``endpoints``; each member has its name in the environment, as ``MEMBER``."""
+    """A real cluster, whose members all run once `form` was called.
+
+    - ``lb``: further keys of the load balancer.
+    - ``certificates``: each member's key pair, as a path without extension, with ca.crt beside it.
+    - ``places``, ``web``: the namespaces of the members, by name, and of the endpoints.
+    - ``profile``: one of dnslb's, which lose leaders on a busy machine, or `daemons.steady`.
+    - ``lacking``: for each member, the endpoints (from 1) that its configuration omits.
+    - ``tables``: TOML that replaces the load balancer with ``endpoints``. Each member has its name
+      in the environment variable ``MEMBER``.
+    """
 
     def __init__(
         self,
@@ -157,7 +161,7 @@ class Cluster:
         return code
 
     def form(self) -> None:
-        """All seats run and vote; the first one founded the cluster."""
+        """Bootstrap the cluster on the first member, and add all others as voters."""
         first, *others = self.seats
         self.start(first, "-raft-bootstrap")
         for name in others:
@@ -183,11 +187,11 @@ class Cluster:
         return Client(str(self.seats[name].socket), timeout_s)
 
     def status(self, name: str) -> Any:
-        """Without a process for it; raises `Failed`."""
+        """Return the status without starting a process. Raises `Failed`."""
         return self.client(name).get("/status").value
 
     def raft(self, name: str, *arguments: str) -> str:
-        """Asks again where that is what the refusal says."""
+        """Run a Raft command, and retry it if the refusal advises that."""
         for in_time in looks():
             done = self.ctl(name, "raft", *arguments)
             if done.returncode == 0:
@@ -197,7 +201,7 @@ class Cluster:
         raise AssertionError
 
     def json(self, name: str, *arguments: str) -> Any:
-        """What ``dnslbctl --json`` shows; of a plain page without a process for it."""
+        """Return the output of ``dnslbctl --json``; a simple page is fetched without a process."""
         if arguments in PAGES:
             return self.client(name, 30.0).get(f"/{arguments[0]}").value
         done = self.ctl(name, "--json", *arguments)
@@ -211,7 +215,7 @@ class Cluster:
         return "multi:///" + ",".join(self.seats[one].address for one in names or self.seats)
 
     def leader(self, *, but: str = "") -> str:
-        """The member that leads, as its own status says, once there is one."""
+        """Wait for a member whose status shows that it leads, and return it."""
         found: list[str] = []
 
         def look() -> bool:
@@ -223,7 +227,7 @@ class Cluster:
         return found[-1]
 
     def wait(self, what: Callable[[], bool], patience_s: float = PATIENCE_S) -> None:
-        """Until it is so; patience only bounds a failing test."""
+        """Wait until the condition holds. The timeout only bounds a failing test."""
         wait_for(self.seats.values, what, patience_s)
 
 

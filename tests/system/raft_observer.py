@@ -30,7 +30,11 @@ ANSWER_S_MAX = 10.0
 
 @dataclass
 class Life:
-    """``seen``: it was in an answer since it lives. ``changed_at``: of its last death or return."""
+    """An endpoint's state.
+
+    ``seen`` is whether it was in a response since it became healthy. ``changed_at`` is the time of
+    its last failure or recovery.
+    """
 
     endpoint: Endpoint
     address: str
@@ -42,7 +46,7 @@ class Life:
 
 @dataclass
 class Figures:
-    """Of a whole watch, for its report; seconds."""
+    """The figures of a whole observation for its report, in seconds."""
 
     answers: int = 0
     terms: list[int] = field(default_factory=list)
@@ -51,7 +55,7 @@ class Figures:
 
 
 class Observer:
-    """Asks until `close`; `check` raises what was wrong. Lives change through it alone."""
+    """Queries until `close`; `check` raises any violation. Endpoints must be changed through it."""
 
     def __init__(self, named: Named, name: str, zone: str, endpoints: list[Endpoint]) -> None:
         self.figures = Figures()
@@ -83,7 +87,7 @@ class Observer:
         assert self._thread.is_alive(), "the observer fell"
 
     def kill(self, address: str) -> None:
-        """It refuses from now on. Only while another one that lives is published."""
+        """Make an endpoint refuse connections. Another healthy endpoint must be published."""
         with self._lock:
             life = self.lives[address]
             assert self.may_die(address)
@@ -92,7 +96,9 @@ class Observer:
             life.changed_at = time.monotonic()
 
     def raise_up(self, address: str) -> None:
-        """It serves again. Only once it is in no answer, so that its next loss is a new one."""
+        """Restore an endpoint. It must be withdrawn first, so that its next failure is a
+        new one.
+        """
         with self._lock:
             life = self.lives[address]
             assert not life.published
@@ -105,7 +111,7 @@ class Observer:
 
     @property
     def settled(self) -> bool:
-        """Published is what lives."""
+        """Return whether exactly the healthy endpoints are published."""
         return all(one.published == one.lives for one in self.lives.values())
 
     def _watch(self) -> None:

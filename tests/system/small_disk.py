@@ -34,11 +34,11 @@ class SmallDisk(Place):
 
     @property
     def files(self) -> Path:
-        """Where what is on it can be reached from here."""
+        """Return the path at which this process can reach its files."""
         return Path(f"/proc/{self.pid}/root") / self.directory.relative_to("/")
 
     def fill(self) -> None:
-        """To the last byte."""
+        """Fill the disk to the last byte."""
         with (self.files / "filler").open("wb", buffering=0) as filler:
             for size in (65_536, 4096, 1):
                 try:
@@ -56,7 +56,9 @@ MakeDisk = Callable[[Path, str], SmallDisk]
 
 @pytest.fixture
 def small_disk() -> Iterator[MakeDisk]:
-    """Mounts one at a directory, which it makes, of a size as mount(8) reads it."""
+    """Provide a function that creates a directory and mounts a disk on it, sized as for
+    mount(8).
+    """
     holders: list[subprocess.Popen[bytes]] = []
 
     def make(directory: Path, size: str) -> SmallDisk:

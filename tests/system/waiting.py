@@ -27,7 +27,7 @@ def wait_for(
     what: Callable[[], bool],
     patience_s: float = PATIENCE_S,
 ) -> None:
-    """Until it is so; patience only bounds a failing test."""
+    """Wait until the condition holds. The timeout only bounds a failing test."""
     for in_time in looks(patience_s):
         if what():
             return
@@ -40,7 +40,7 @@ def wait_for(
 
 
 def leading(watched: Iterable[Watched], status: Callable[[str], Any], but: str) -> str | None:
-    """Who leads, as its own status says; the last one that says so."""
+    """Return the last member whose own status shows that it leads."""
     found = None
     for one in watched:
         if one.process is None or one.name == but:

@@ -12,8 +12,11 @@ ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
 class WebServers:
-    """They keep connections open. ``unheard``: who has these bytes in the request gets no answer,
-    as if the way to all servers were broken for that client alone."""
+    """Web servers that keep connections open.
+
+    A request that contains the bytes ``unheard`` gets no response, as if that one client had lost
+    its route to all servers.
+    """
 
     def __init__(self, port: int, addresses: Iterable[str]) -> None:
         self.port = port
@@ -33,14 +36,14 @@ class WebServers:
             self._selector.register(listener, selectors.EVENT_READ, address)
 
     def close(self, *addresses: str) -> None:
-        """As the end of a process does it: the listener and all connections at once."""
+        """Close the listener and all connections at once, as a process's exit does."""
         with self._lock:
             for address in addresses:
                 for sock in self._open.pop(address, ()):
                     self._forget(sock)
 
     def reopen(self, addresses: Iterable[str]) -> None:
-        """Those of them that are closed."""
+        """Reopen those that are closed."""
         for address in addresses:
             if address not in self._open:
                 self.open(address)

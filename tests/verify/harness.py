@@ -33,9 +33,11 @@ def key(name: str = "www", rtype: str = "A") -> RRsetKey:
 
 
 class Servers(DnsQueryClient):
-    """What each server holds: for each key an answer, or one for everything. ``asked`` counts
-    questions by server, but for those for the serial; ``delay_s`` is what an answer of a server
-    takes. ``fails_for_all``: what is ``always`` answered is the answer for other zones, too."""
+    """In-memory name servers, each with a response per key or one for all queries.
+
+    ``asked`` counts each server's queries, except those for the serial. ``delay_s`` is a server's
+    response time. With ``fails_for_all``, the ``always`` response also applies to other zones.
+    """
 
     def __init__(self, *servers: NameServer) -> None:
         super().__init__()
@@ -73,7 +75,7 @@ class Servers(DnsQueryClient):
 
 
 class Finder(ServerFinder):
-    """Finds these servers; ``fails``: what the next searches say instead."""
+    """Returns these servers for any zone, unless ``fails`` has errors for the next lookups."""
 
     def __init__(self, *servers: NameServer) -> None:
         super().__init__(DnsQueryClient())
@@ -90,7 +92,7 @@ class Finder(ServerFinder):
 
 
 class Stage:
-    """``told``: everything in its order; `state` is how it is now."""
+    """A verifier and its servers. ``told`` has all its events in order, and `state` the latest."""
 
     def __init__(self, *servers: NameServer, timeout_s: float = 60.0) -> None:
         self.servers = Servers(*servers)

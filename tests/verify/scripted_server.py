@@ -14,7 +14,9 @@ Reply = Callable[[bytes], list[bytes]]
 
 
 class Hostile:
-    """``by_udp``, ``by_tcp``: how it replies; ``hangs``: by TCP it never says anything."""
+    """A server that replies with ``by_udp`` and ``by_tcp``. With ``hangs``, it never replies by
+    TCP.
+    """
 
     def __init__(self, by_udp: Reply, by_tcp: Reply | None = None, hangs: bool = False) -> None:
         self._by_udp, self._by_tcp, self._hangs = by_udp, by_tcp, hangs
@@ -56,7 +58,7 @@ class Hostile:
 
 
 def good(wire: bytes, flags: str = "QR AA", record: str = "60 IN A 192.0.2.1") -> bytes:
-    """The response that is asked for; ``record`` "" for none."""
+    """Build the correct response, which is empty if ``record`` is ""."""
     query = dns.message.from_wire(wire)
     name = query.question[0].name.to_text()
     text = f"id {query.id}\nopcode QUERY\nrcode NOERROR\nflags {flags}\n;QUESTION\n"

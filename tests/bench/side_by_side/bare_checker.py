@@ -14,9 +14,9 @@ import sys
 import time
 
 TIMEOUT_S = 0.99
-"""So that a check has ended before the next one begins."""
+"""Short enough for a check to end before the next one begins."""
 TURNS = 10
-"""In each interval: checks begin together, as those of dnslb do."""
+"""The number of batches per interval; checks start in batches, as dnslb's do."""
 REQUEST = b"GET /healthz HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 _EDNS_BYTES = 11
 _RECORD = bytes.fromhex("c00c 0001 0001 0000003c 0004")

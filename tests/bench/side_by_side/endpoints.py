@@ -15,7 +15,7 @@ _PROGRAM = Path(__file__).with_name("web_server.py")
 
 
 class Server:
-    """A process that serves all of these addresses once it is told to open."""
+    """A process that serves all of these addresses once it is opened."""
 
     def __init__(self, port: int, addresses: Sequence[str]) -> None:
         command = [sys.executable, "-I", "-S", str(_PROGRAM), str(port), *addresses]
@@ -35,7 +35,7 @@ class Server:
 
 
 class Endpoint:
-    """One address that dies in the way that ``kind`` names."""
+    """One address that fails in the way that ``kind`` names."""
 
     def __init__(self, address: str, port: int, kind: str, network: OwnNetwork | None) -> None:
         self.address = address
@@ -77,7 +77,7 @@ class Endpoint:
             self._is_silent = False
 
     def end(self) -> None:
-        """The next round uses the same addresses."""
+        """Clean up, because the next round uses the same addresses."""
         self._speak()
         for server in filter(None, (self._server, self._successor)):
             server.end()

@@ -17,7 +17,7 @@ rule delete priority 0 lookup local
 
 
 class NoNetwork(Exception):
-    """Says why there is no network of our own."""
+    """A private network namespace could not be created."""
 
 
 class OwnNetwork:
@@ -43,7 +43,7 @@ class OwnNetwork:
         )
 
     def silence(self, address: str) -> None:
-        """Nothing that ``address`` sends arrives, so nobody can connect, and nobody is told."""
+        """Drop everything that ``address`` sends, so that connections to it time out."""
         self._tell(f"rule add from {address} priority 50 blackhole")
 
     def restore(self, address: str) -> None:

@@ -14,11 +14,11 @@ _NOERROR, _NXDOMAIN = 0, 3
 
 
 class Unreadable(Exception):
-    """An answer that this module was not made for."""
+    """A DNS response that this module cannot parse."""
 
 
 def make_query(name: str, number: int) -> bytes:
-    """For the A records; with EDNS, so that many of them fit into one datagram."""
+    """Build a query for A records, with EDNS so that many of them fit into one datagram."""
     labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
     edns = b"\0" + (41).to_bytes(2) + (1232).to_bytes(2) + bytes(6)
     head = number.to_bytes(2) + bytes.fromhex("0000 0001 0000 0000 0001")
@@ -26,7 +26,7 @@ def make_query(name: str, number: int) -> bytes:
 
 
 def read_answer(answer: bytes, question: bytes) -> frozenset[int] | None:
-    """The last octet of each address; None: the server says that it cannot answer."""
+    """Return the last octet of each address, or None for an error response."""
     rcode = answer[3] & 15
     if rcode not in (_NOERROR, _NXDOMAIN):
         return None
@@ -39,8 +39,11 @@ def read_answer(answer: bytes, question: bytes) -> frozenset[int] | None:
 
 @dataclass(slots=True)
 class Counts:
-    """Of queries: ``healthy_missing`` and ``dead_again`` are answers without an address that was
-    there and lives, and with one that had left and is dead."""
+    """Query counts.
+
+    ``healthy_missing`` counts responses without a healthy address that was published before, and
+    ``dead_again`` those with a failed address that was already withdrawn.
+    """
 
     asked: int = 0
     answered: int = 0
@@ -56,7 +59,11 @@ class Counts:
 
 @dataclass(slots=True)
 class Observer:
-    """``left_s`` and ``returned_s``: seconds until the answers followed a death and a return."""
+    """Observes one name at one program.
+
+    ``left_s`` and ``returned_s`` are the seconds until responses reflected a failure and a
+    recovery.
+    """
 
     counts: Counts = field(default_factory=Counts)
     left_s: list[float] = field(default_factory=list)
@@ -68,12 +75,12 @@ class Observer:
     _dead: set[int] = field(default_factory=set)
 
     def begin(self) -> None:
-        """All addresses that are shown live, and stay."""
+        """Start with all published addresses healthy; they must stay published."""
         self._living = set(self.shown)
 
     @property
     def is_waiting(self) -> bool:
-        """Whether the answers still have to follow a death or a return."""
+        """Return whether the responses have yet to reflect a failure or a recovery."""
         return bool(self._leaving or self._returning)
 
     def note_death(self, address: int, at: float) -> None:
@@ -89,7 +96,7 @@ class Observer:
             self._living.add(address)
 
     def see(self, shown: frozenset[int] | None, at: float) -> None:
-        """An answer that came at ``at``; None: the server could not answer."""
+        """Record a response that arrived at ``at``; None is an error response."""
         if shown is None:
             return
         self.shown = shown

@@ -14,17 +14,22 @@ from tests.system.ports import HOST
 
 TICK_S = 0.01
 _LATE_S = 0.1
-"""An answer that comes later counts as none."""
+"""A response that arrives later than this counts as missing."""
 _CALM_TICKS = 5
-"""Names for which nothing is awaited are asked only every so many ticks. Answering takes so much of
-a small machine that it would delay what is measured."""
+"""Names with no pending change are queried only once in this many ticks.
+
+On a small machine, more queries would delay what is being measured.
+"""
 
 Script = Iterable[tuple[float, Callable[[], None]]]
 """What to do, each so many seconds after the begin."""
 
 
 class Watch:
-    """Close it. ``observers``: for each program one for each site, in their order."""
+    """Queries all programs. The caller closes it.
+
+    ``observers`` has one observer per site for each program, in their order.
+    """
 
     def __init__(self, programs: Sequence[Program], sites: Sequence[Site]) -> None:
         self.observers = [[Observer() for _ in sites] for _ in programs]
@@ -54,8 +59,11 @@ class Watch:
         *,
         sparing: bool = False,
     ) -> float:
-        """Asks for so long, or until all is done and ``until`` is true; returns the seconds.
-        ``sparing``: only for names where a change is awaited of some program every `TICK_S`."""
+        """Query for this long, or until the script is done and ``until`` is true; return the
+        seconds.
+
+        With ``sparing``, only names with a pending change are queried every `TICK_S`.
+        """
         begin = asked_at = time.monotonic()
         acts = sorted(script, key=lambda item: item[0], reverse=True)
         self.pause_s_max = 0.0
@@ -73,7 +81,7 @@ class Watch:
         return ended_at - begin
 
     def new_counts(self) -> list[Counts]:
-        """Begins to count anew; returns what was counted so far of each program."""
+        """Reset the counters, and return each program's counts so far."""
         counted = []
         for observers in self.observers:
             counted.append(Counts())
@@ -83,7 +91,7 @@ class Watch:
         return counted
 
     def _awaited(self) -> list[int]:
-        """The numbers of the names to ask now, the same for all programs."""
+        """Return the numbers of the names to query now, which are the same for all programs."""
         self._ticks += 1
         return [
             number

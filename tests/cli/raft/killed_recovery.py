@@ -24,7 +24,7 @@ def kill() -> None:
 
 
 def recover_and_die(raft_dir: Path, cut: int) -> int:
-    """Before the statement of that number; where there are fewer, after all of them."""
+    """Recover, and kill the process before that statement, or after the last if there are fewer."""
     commit = SqliteStore.commit
 
     def commit_and_die(self: SqliteStore, batch: WriteBatch) -> None:

@@ -22,7 +22,7 @@ OTHERS = 5
 
 @dataclass
 class Bench:
-    """One worker at work, and everything it told; ``others``: beside it, for other zones."""
+    """A running worker and the events that it emitted. ``others`` are workers for other zones."""
 
     provider: ScriptedProvider
     gate: WriteGate
@@ -46,7 +46,7 @@ class Bench:
 
 @asynccontextmanager
 async def bench(provider: ScriptedProvider | None = None, **more: Any) -> AsyncIterator[Bench]:
-    """``more``: for `Hands`."""
+    """Run a `Bench`. ``more`` has further arguments for the worker's dependencies."""
     provider = provider or ScriptedProvider()
     clock, pauses, told = FakeClock(), dict[str, Pause](), list[Event]()
     gate = WriteGate(clock)

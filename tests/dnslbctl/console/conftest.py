@@ -15,19 +15,19 @@ from tests.dnslbctl.daemon import Daemon, running
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The daemon's clock stands still in here, so it sends no heartbeats."""
+    """Extend the client's timeout: the daemon's clock is frozen, so it sends no heartbeats."""
     monkeypatch.setattr(control_api, "QUIET_S", 60.0)
 
 
 @pytest.fixture
 def election() -> str:
-    """What the daemon of a test elects by; a test may parametrize it."""
+    """The daemon's election mode, which a test may parametrize."""
     return "raft"
 
 
 @pytest.fixture
 def daemon(tmp_path: Path, election: str) -> Iterator[Daemon]:
-    """The real control server over the crowd of `sample_data`."""
+    """The real control server, serving the load balancers of `sample_data`."""
     path = tmp_path / "s"
     given = {
         "entries": ENTRIES,

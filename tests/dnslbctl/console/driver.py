@@ -32,13 +32,13 @@ from dnslbctl.text.output import Terminal
 from tests.patience import PATIENCE_S
 
 TURNS = 25
-"""Of the event loop. Textual needs fewer from one message to the next."""
+"""A number of event loop iterations; Textual needs fewer between two messages."""
 
 NEVER_S = 1e6
 
 
 def screen_rows(console: Console) -> list[str]:
-    """What stands on the screen, a text a row, without blanks at the end."""
+    """Return the screen as one string per line, without trailing blanks."""
     # Textual exports a picture, which takes many times as long as the text in it.
     with patch.object(rich.console.Console, "export_svg", lambda drawn, **_: drawn.export_text()):
         text = console.export_screenshot()
@@ -46,14 +46,14 @@ def screen_rows(console: Console) -> list[str]:
 
 
 class Messages:
-    """Counts the messages that Textual's widgets handle, to know when nothing happens any more."""
+    """Counts the messages that Textual's widgets handle, to detect when the console is idle."""
 
     def __init__(self) -> None:
         self.begun = 0
         self.ended = 0
 
     def counted(self) -> Any:
-        """A patch that is in force as long as its context."""
+        """Return a context manager that counts the messages while it is active."""
         handle = MessagePump._dispatch_message
 
         async def dispatch(pump: MessagePump, message: Message) -> None:
@@ -75,7 +75,7 @@ class Hands:
     messages: Messages
     clock_s: list[float] = field(default_factory=lambda: [100.0])
     told: list[str] = field(default_factory=list)
-    """Each notification; it leaves the screen by itself, on a slow machine before it is seen."""
+    """Every notification so far; on a slow machine, one may disappear before a test sees it."""
 
     def __post_init__(self) -> None:
         notify = self.console.notify
@@ -87,21 +87,26 @@ class Hands:
         self.console.notify = note  # type: ignore[method-assign]
 
     async def press(self, *keys: str) -> None:
-        """Each key is sent when all that the one before caused is done. The pilot's own
-        ``press`` waits for an idle process, which may take a second on a busy machine."""
+        """Send each key once the previous one has been handled completely.
+
+        The pilot's own ``press`` waits for an idle process, which may take a second on a busy
+        machine.
+        """
         for key in keys:
             self.console.post_message(Key(key, key if len(key) == 1 else None))
             await self.settle()
 
     async def burst(self, *keys: str) -> None:
-        """All at once, as a slow line brings them; what they do is waited for by the caller."""
+        """Send all keys at once, as after a network delay. The caller waits for their effects."""
         for key in keys:
             self.console.post_message(Key(key, key if len(key) == 1 else None))
         await self.settle()
 
     async def settle(self) -> None:
-        """Until the console has done all that followed from what it was told, and its last layout
-        stands. What the daemon sends later is waited for with `until`."""
+        """Wait until the console has handled all its input and finished its layout.
+
+        Use `until` to wait for what the daemon sends later.
+        """
         end = time.monotonic() + PATIENCE_S
         while True:
             begun, ended = self.messages.begun, self.messages.ended
@@ -114,7 +119,7 @@ class Hands:
             assert time.monotonic() < end, f"it never comes to rest; on the screen:\n{self.text}"
 
     async def write(self, text: str) -> None:
-        """Into the field that has the focus, as if it were pasted: a key takes its time."""
+        """Paste text into the focused field, which is faster than sending keys."""
         field = self.console.focused
         assert isinstance(field, Input), field
         field.insert_text_at_cursor(text)
@@ -128,7 +133,7 @@ class Hands:
         return "\n".join(self.rows())
 
     async def until(self, what: Callable[[], bool]) -> None:
-        """Until it is so; patience only bounds a failing test."""
+        """Wait until the condition holds. The timeout only bounds a failing test."""
         end, pause_s = time.monotonic() + PATIENCE_S, 0.02
         while not what():
             if time.monotonic() > end:
@@ -151,7 +156,7 @@ class Hands:
         return self.console.screen
 
     def form_value(self) -> str:
-        """What stands in the field that has the focus."""
+        """Return the value of the focused field."""
         field = self.console.focused
         assert isinstance(field, Input), field
         return field.value
@@ -187,8 +192,10 @@ async def driven(
     still_s: float = 0.0,
     read_only: bool = False,
 ) -> None:
-    """The same inside a loop that a test has already. ``still_s``: how long a list keeps its order
-    after a key, by the test's clock."""
+    """Like `drive`, within the test's own event loop.
+
+    ``still_s`` is how long a list keeps its sort order after a key, on the test's clock.
+    """
     clock_s = [100.0]
     terminal = Terminal(width=None, colour=colour, unicode=unicode)
     client = DaemonConnection([Client(str(where), 10.0)]) if isinstance(where, Path) else where

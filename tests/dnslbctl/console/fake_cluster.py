@@ -29,7 +29,7 @@ def _lines(**values: object) -> ClusterReply:
 
 
 class Cluster:
-    """Changes the members that `LoadBalancerLine` shows. ``index``: of the newest configuration."""
+    """Changes the members that `Shown` reports. ``index`` is that of the newest configuration."""
 
     def __init__(self, shown: Shown, index: int = 183_911) -> None:
         self._shown = shown

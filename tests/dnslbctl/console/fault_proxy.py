@@ -22,15 +22,15 @@ class Wire:
         self._flows.set()
         self._carrying: set[asyncio.Task[None]] = set()
         self.requests: list[str] = []
-        """The first line of each."""
+        """The first line of each request."""
         self.cut_at = ""
-        """A request whose first line has this in it reaches the daemon, but no answer comes."""
+        """A request whose first line contains this reaches the daemon, but gets no response."""
 
     async def start(self) -> None:
         self._server = await asyncio.start_unix_server(self._serve, self.path)
 
     async def cut(self) -> None:
-        """Nobody listens any more, and what was under way breaks off."""
+        """Stop listening, and close the open connections."""
         if self._server is not None:
             self._server.close()
             self._server = None
@@ -40,7 +40,7 @@ class Wire:
         await asyncio.gather(*self._carrying, return_exceptions=True)
 
     def hold(self) -> None:
-        """Nothing that the daemon says comes through, but connections stay."""
+        """Stop forwarding the daemon's data, but keep the connections open."""
         self._flows.clear()
 
     def release(self) -> None:

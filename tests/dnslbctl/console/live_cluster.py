@@ -29,15 +29,15 @@ NAMES = {
 }
 ADDRESSES = [address for addresses in NAMES.values() for address in addresses]
 WINDOW_S = 10.0
-"""Of the guard, which lets twenty addresses leave DNS in it."""
+"""The guard's window, in which twenty addresses may be withdrawn."""
 FEW = 5
-"""So many of an earlier incident do not keep another one from leaving."""
+"""This many withdrawals from an earlier incident do not block the next incident's."""
 WATCHED = "m2"
-"""The member that the console looks at; another one leads."""
+"""The member that the console connects to; another member leads."""
 
 
 def _tables(port: int) -> str:
-    """``max-withdraw-total`` is what holds: half of everything."""
+    """Return the tables, in which ``max-withdraw-total`` (half of all addresses) is the limit."""
     tables = [f"[guard]\nwindow = {WINDOW_S}\n"]
     for name, addresses in NAMES.items():
         monitors = ", ".join(f'"http://{address}:{port}"' for address in addresses)
@@ -49,7 +49,7 @@ def _tables(port: int) -> str:
 
 
 class Live:
-    """Close it."""
+    """The running cluster. The caller closes it."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -75,14 +75,14 @@ class Live:
             self.cluster.stop(member, signal.SIGKILL)
 
     def kill_leader(self) -> str:
-        """Returns who it was: on a busy machine another one may lead than after `mend`."""
+        """Kill the leader and return it; on a busy machine, it may have changed since `mend`."""
         self.cluster.wait(self._is_led_by_another)
         leader = self.cluster.leader()
         self.kill(leader)
         return leader
 
     def edit(self, name: str, *addresses: str) -> None:
-        """Somebody changes the records by hand."""
+        """Change the records externally."""
 
         def edit(update: dns.update.UpdateMessage) -> None:
             update.replace(f"{name}.", 60, "A", *addresses)
@@ -95,7 +95,9 @@ class Live:
     # -------------------------------------------------------------------------------- mending
 
     def mend(self) -> None:
-        """Everything lives and is in DNS, and the guard has room for another incident."""
+        """Restore all members and endpoints, and wait for DNS and for room in the guard's
+        budget.
+        """
         self.servers.unheard = b""
         self.servers.reopen(ADDRESSES)
         if not self.named.runs:
@@ -115,7 +117,7 @@ class Live:
         cluster.wait(self._is_well)
 
     def _is_led_by_another(self) -> bool:
-        """Hands over otherwise. That is refused as long as no other member is ready for it."""
+        """Return whether another member leads. If not, request a transfer, which may be refused."""
         if self.cluster.leader() != WATCHED:
             return True
         self.cluster.ctl(WATCHED, "raft", "leadership_transfer")

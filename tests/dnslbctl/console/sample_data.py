@@ -29,7 +29,7 @@ def of(prefix: str, count: int, protocol: str = "https", port: int = 443) -> lis
 
 
 def _behind(url: str, address: str) -> EndpointView:
-    """One that is checked elsewhere than where it is reached."""
+    """Build an endpoint whose checked address differs from its published address."""
     return ep(url, "up")._replace(
         endpoint=Endpoint(Monitor.from_url(url), address), since_wall=WALL - 7200
     )
@@ -77,7 +77,7 @@ img = [
 
 
 def round_trip_s(monitor: Monitor) -> float | None:
-    """What this instance's own agent measured: nothing where a check timed out."""
+    """Return the local agent's round-trip time; there is none for a check that timed out."""
     if monitor.host == "192.0.2.12":
         return None
     return {"https": 0.0234, "http": 0.0042, "tcp": 0.0007}[monitor.protocol]
@@ -180,7 +180,7 @@ CROWD: Status = picture(
 
 
 def _with_agents(status: Status) -> Status:
-    """Three agents, of which one is silent and one disagrees on one endpoint."""
+    """Add three agents, of which one is not reporting and one disagrees on one endpoint."""
     found = []
     votes = bytearray(status.agents[0].report.votes)  # type: ignore[union-attr]
     for name in AGENTS:
@@ -193,7 +193,7 @@ def _with_agents(status: Status) -> Status:
 
 
 def _recent(status: Status) -> RecentVotes:
-    """What is down now was up until then; one endpoint flapped a few times."""
+    """Build the recent votes: failed endpoints were up until their failure, and one flapped."""
     since = {
         endpoint.monitor_index: endpoint.since_wall
         for view in status.loadbalancers.values()
@@ -287,7 +287,7 @@ LONG = replace(
     leader=(LONG_IDS[0], "10.20.1.5:3648"),
     members=tuple(replace(m, id=i) for m, i in zip(RAFT.members, LONG_IDS, strict=False)),
 )
-"""Of ids that begin alike and fill their column; the third voter is lost."""
+"""Members whose IDs share a prefix and fill their column; the third voter is down."""
 K8S = ClusterView(
     role="standby",
     term=12,
@@ -312,7 +312,7 @@ CLUSTERS = {"raft": RAFT, "long": LONG, "k8s": K8S, "singleton": SINGLE}
 
 
 def info(election: str = "singleton") -> InstanceInfo:
-    """Of the instance that is looked at; ``long``: by raft, with what widens the header most."""
+    """Describe the watched instance. With ``long``, it uses Raft and has the widest header."""
     if election == "long":
         return replace(info("raft"), instance_id=LONG_IDS[0], fenced=False)
     return replace(

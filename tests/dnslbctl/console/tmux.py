@@ -65,7 +65,9 @@ class Tmux:
         return self._tmux("capture-pane", "-p", "-e")
 
     def until(self, what: Callable[[str], bool]) -> str:
-        """The screen once it is so; patience only bounds a failing test."""
+        """Wait until the condition holds, and return the screen. The timeout only bounds
+        a failure.
+        """
         for in_time in looks():
             if what(screen := self.screen):
                 break

@@ -19,22 +19,22 @@ from tests.patience import looks
 
 SMALL, LARGE = (80, 24), (200, 60)
 PICTURES_IN, LOOK = "DNSLB_TEST_PICTURES", "DNSLB_TEST_LOOK"
-"""The directory of the pictures, without which none are made; and one of `READ_ROLES`."""
+"""The variables for the screenshot directory (none are taken without it) and for the theme."""
 LOOKS: dict[str, dict[str, str]] = {
     "colour": {},
     "mono": {"NO_COLOR": "1"},
     "light": {"DNSLB_THEME": "light"},
 }
 ESCAPE_S = 0.5
-"""The console waits a little less for the rest of a key that begins like Escape."""
+"""Slightly longer than the console waits for the rest of an escape sequence."""
 PAINTED_S = 1.0
-"""After a change of size the panes follow the header. Only pictures need all of them."""
+"""The time for the panes to repaint after a resize. Only screenshots need to wait for it."""
 _OPEN = ("esc closes", " Cancel ", " Close ")
-"""One of these stands in each form and page."""
+"""Every form and page contains one of these texts."""
 
 
 class Watch:
-    """``name``: of the pictures."""
+    """The console in two terminals. ``name`` is used for the screenshots."""
 
     def __init__(self, tmux: Tmux, name: str) -> None:
         self.tmux = tmux
@@ -42,7 +42,7 @@ class Watch:
         self._seen = 0
 
     def sees(self, *texts: str) -> None:
-        """All of it is readable, in each of the two terminals."""
+        """Assert that all these texts are visible in both terminals."""
         self._seen += 1
         for size in (LARGE, SMALL):
             self.resize(*size)
@@ -55,13 +55,16 @@ class Watch:
         self.tmux.until(lambda screen: len(screen.partition("\n")[0].rstrip()) == width - 1)
 
     def press(self, key: str, *texts: str) -> None:
-        """One key leads to all of this."""
+        """Press one key, and assert that all these texts appear."""
         self.tmux.keys(key)
         self.sees(*texts)
 
     def back(self) -> None:
-        """Closes the form or the page that is open. The console reads Escape and a key that comes
-        along as another key, and paints what is below a form first, so one look is not enough."""
+        """Close the open form or page.
+
+        The console may read Escape and a following key as one key, and it repaints the background
+        first, so checking the screen once is not enough.
+        """
         self.tmux.until(_is_covered)
         for in_time in looks():
             self.tmux.keys("Escape")
@@ -92,5 +95,5 @@ def _look() -> str:
 
 
 def environ() -> dict[str, str]:
-    """What makes a console look as the pictures are to show it."""
+    """Return the environment that selects the screenshots' theme."""
     return LOOKS[_look()]

@@ -42,8 +42,11 @@ class Seen:
 
 @dataclass
 class Fault:
-    """What happens to a request instead of an answer. ``lands``: it is carried out all the same.
-    ``drip_s``: the answer's bytes come singly, so far apart."""
+    """A fault that replaces a request's response.
+
+    With ``lands``, the request is still executed. With ``drip_s``, the response is sent byte by
+    byte at that interval.
+    """
 
     status: int = 0
     body: bytes = b""
@@ -57,13 +60,13 @@ class Fault:
 
 
 def _waited_s(stream: trio.SocketStream) -> float:
-    """Since the last byte came: ``tcpi_last_data_recv`` in linux/tcp.h."""
+    """Return the time since the last byte arrived: ``tcpi_last_data_recv`` in linux/tcp.h."""
     info = stream.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 56)
     return struct.unpack_from("I", info, 52)[0] / 1000
 
 
 class AutoDns:
-    """``zones`` is what it serves; tests edit it behind everybody's back."""
+    """The AutoDNS double. It serves ``zones``, which tests may edit directly."""
 
     limiter_at_start = True
 
@@ -86,11 +89,13 @@ class AutoDns:
         """What the change of one zone takes."""
         self.connections = 0
         self.after: Callable[[Seen], None] = lambda seen: None
-        """Called when a request has been carried out, before it is answered."""
+        """Called after a request has been executed, before its response is sent."""
         self.port = 0
         self._granted: dict[str, list[float]] = {}
         self.is_in_real_time = False
-        """Then a request counts from when the kernel got it: this process may be busy for long."""
+        """If set, a request counts from its arrival in the kernel, since this process may
+        be busy.
+        """
         self._number = 100_000
 
     @property
@@ -153,7 +158,7 @@ class AutoDns:
         request: h11.Request,
         body: bytes,
     ) -> bool:
-        """Answers; False when the connection is gone."""
+        """Send the response, and return False if the connection is closed."""
         method = request.method.decode()
         fault = self._fault(method)
         headers = {n.decode().lower(): v.decode() for n, v in request.headers}
@@ -287,7 +292,7 @@ class AutoDns:
         return f"20261123-app1-{self._number}"
 
     def _grant(self, peer: str, at: float) -> bool:
-        """Three in any second, refused ones not counted."""
+        """Allow three requests in any second, not counting refused ones."""
         granted = self._granted.setdefault(peer, [])
         # A clock's rounding is no offence.
         if sum(at - WINDOW_S + 1e-6 < one <= at for one in granted[-100:]) >= LIMIT:

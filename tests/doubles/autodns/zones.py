@@ -57,7 +57,7 @@ Answer = tuple[list[dict[str, Any]], str, int | None]
 
 @dataclass
 class Refused(Exception):
-    """``details``: message codes, each with the value it is about."""
+    """A refused request. ``details`` has message codes, each with the value that it concerns."""
 
     status: int
     code: str
@@ -86,7 +86,7 @@ class Zones:
         name_server: str = "a.ns14.net",
         **more: Any,
     ) -> dict[str, Any]:
-        """A zone as it stands; ``more``: fields beside or instead of the usual ones."""
+        """Add a zone. ``more`` adds fields, or overrides the defaults."""
         zone = {
             "created": "2024-01-02T10:00:00.000+0100",
             "updated": "2024-11-20T08:15:00.000+0100",
@@ -116,7 +116,7 @@ class Zones:
         return zone
 
     def records(self, origin: str, name_server: str = "a.ns14.net") -> list[dict[str, Any]]:
-        """The live list."""
+        """Return the zone's records as a mutable list."""
         found: list[dict[str, Any]] = self.by_key[origin, name_server]["resourceRecords"]
         return found
 
@@ -188,8 +188,10 @@ class Zones:
         )
 
     def _patch_several(self, body: Any) -> list[Any]:
-        """An envelope for each zone, as `JsonResponseDataZone` has it, in no order that is
-        documented. A query, a template or a modifier could change zones that nobody read."""
+        """Return an envelope for each zone, as in `JsonResponseDataZone`, in an undocumented order.
+
+        A query, a template or a modifier could change zones that the client has not read.
+        """
         if not isinstance(body, dict) or set(body) != {"objects"} or not body["objects"]:
             raise Refused(400, "E0202001", "nur ausdrückliche Objekte", [("EF01000", "objects")])
         keys = [(one.get("origin"), one.get("virtualNameServer")) for one in body["objects"]]

@@ -8,17 +8,18 @@ from typing import Literal
 from tests.doubles.kubernetes_api.kinds import Document
 
 Framing = Literal["kept", "closed", "unframed", "http/1.0"]
-"""How the end of an answer shows, and what becomes of the connection (RFC 9112, 6.3 and 9.6).
+"""How a response is delimited, and whether the connection stays open (RFC 9112, 6.3 and 9.6).
 
-kept: a length or chunks, and another request may follow. closed: the same with `Connection: close`,
-as proxies answer. unframed: neither length nor chunks, the end of the connection is that of the
-answer. http/1.0: the same from an HTTP/1.0 proxy.
+- kept: a length or chunks, and another request may follow.
+- closed: the same with `Connection: close`, as proxies respond.
+- unframed: neither length nor chunks; closing the connection ends the response.
+- http/1.0: the same from an HTTP/1.0 proxy.
 """
 
 
 @dataclass(frozen=True)
 class Seen:
-    """One request; ``status`` 0: no answer was sent. ``at``: by the monotonic clock."""
+    """One request. ``status`` is 0 if no response was sent, and ``at`` is monotonic."""
 
     verb: str
     resource: str
@@ -31,11 +32,11 @@ class Seen:
 
 @dataclass
 class Fault:
-    """What happens to the next ``times`` requests that fit, instead of an answer or before it.
+    """A fault that replaces or delays the response to the next ``times`` matching requests.
 
-    ``lands``: it is carried out all the same. ``reset``, ``hangs_up``: how the connection ends
-    without an answer. ``drip_s``: the answer comes byte by byte, so far apart. ``raw``: these bytes
-    come instead of an answer, head included, and then the connection ends.
+    With ``lands``, the request is still executed. ``reset`` and ``hangs_up`` end the connection
+    without a response. ``drip_s`` sends the response byte by byte at that interval. ``raw``
+    replaces the whole response, including its headers, and the connection is then closed.
     """
 
     times: int = 1

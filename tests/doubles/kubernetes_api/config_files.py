@@ -30,7 +30,7 @@ class Place:
         return f"https://127.0.0.1:{self.port}"
 
     def tls(self) -> ssl.SSLContext:
-        """The server's; client certificates of its own authority are taken, none is demanded."""
+        """Return the server's context, which accepts but does not require client certificates."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         assert self._server.cert is not None
         context.load_cert_chain(self._server.cert, self._server.key)
@@ -46,7 +46,9 @@ class Place:
         ca: Path | None = None,
         server: str | None = None,
     ) -> Path:
-        """JSON is YAML; relative paths are relative to the file."""
+        """Write a kubeconfig as JSON, which is valid YAML. Relative paths refer to its
+        directory.
+        """
         cluster = {
             "server": server or self.url,
             "certificate-authority": str(ca or self.authority.ca_file),
@@ -68,7 +70,7 @@ class Place:
         return path
 
     def with_token(self, name: str, *, user: str = USER) -> Path:
-        """A kubeconfig whose token stands in a file of its own, ``<name>.token``."""
+        """Write a kubeconfig whose token is in a separate file, ``<name>.token``."""
         token = f"token-of-{name}"
         self._users[name] = user
         self.api.allow(token, user)
@@ -77,14 +79,14 @@ class Place:
         return self.kubeconfig(name, {"tokenFile": str(token_file)})
 
     def reread_tokens(self) -> None:
-        """Those that stand in the files are good, and no others."""
+        """Accept only the tokens that are now in the files."""
         self.api.tokens = {
             (self.directory / f"{name}.token").read_text(): user
             for name, user in self._users.items()
         }
 
     def rotate(self, name: str, token: str) -> None:
-        """As a kubelet does: another token in the same place; the old one is good no more."""
+        """Replace a token in its file as a kubelet does, and invalidate the old one."""
         user = self.api.tokens.pop((self.directory / f"{name}.token").read_text())
         self.api.tokens[token] = user
         (self.directory / f"{name}.token").write_text(token)

@@ -37,20 +37,23 @@ RESOURCE_OF: dict[ObjectKind, Resource] = {
 
 @dataclass
 class Mishap:
-    """What the next call of that verb comes to. ``lands``: it is carried out first, or, where it
-    is ``late``, once the caller was told. ``error`` None: it never answers."""
+    """A fault for the next call with that API verb.
+
+    With ``lands``, the call is executed first; with ``late``, after the caller got the error. If
+    ``error`` is None, the call never returns.
+    """
 
     verb: Verb
     error: KubernetesError | None
     lands: bool = False
     late: bool = False
     after: int = 0
-    """So many calls of that verb go well before."""
+    """The number of such calls that succeed before the fault."""
 
 
 @dataclass
 class DirectObjects:
-    """One client's door; several may lead to the same objects."""
+    """One client's access to the objects, which several clients may share."""
 
     objects: Objects
     namespace: str = "dns"
@@ -114,7 +117,7 @@ class DirectObjects:
                 await self._news.wait()
 
     def land_late(self) -> None:
-        """What was on its way arrives now; a refusal is nobody's business any more."""
+        """Execute the delayed calls now, ignoring any that are rejected."""
         for write in self.late:
             try:
                 write()

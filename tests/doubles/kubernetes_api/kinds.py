@@ -9,7 +9,7 @@ Document = dict[str, Any]
 
 
 class Refused(Exception):
-    """A Status that is no success."""
+    """A failure Status."""
 
     def __init__(
         self, code: int, reason: str | None, message: str, details: Document | None = None

@@ -59,7 +59,9 @@ _SPEC = {
 
 @dataclass(frozen=True)
 class Event:
-    """``document`` is as of after the change; of a deletion, the last state under a new version."""
+    """A change. ``document`` is the new state or, for a deletion, the last state with a new
+    version.
+    """
 
     version: int
     type: str
@@ -67,14 +69,14 @@ class Event:
     document: Document
 
     def told(self) -> Document:
-        """As a watch shows it: a deletion under a version of its own."""
+        """Return the event as a watch delivers it, in which a deletion has its own version."""
         metadata = {**self.document["metadata"], "resourceVersion": str(self.version)}
         return {**self.document, "metadata": metadata}
 
 
 @dataclass
 class Objects:
-    """``changed`` is called after each event. ``warnings``: what a server would have warned of."""
+    """The stored objects. ``changed`` is called after each event; ``warnings`` are the server's."""
 
     namespaces: set[str] = field(default_factory=lambda: {"default", "dns"})
     version: int = 1000
@@ -180,7 +182,7 @@ class Objects:
         del self.stored[key]
 
     def compact(self) -> None:
-        """No watch can begin before now."""
+        """Discard the history, so that no watch can start before now."""
         self.compacted = self.version
         self.events.clear()
 
@@ -222,7 +224,7 @@ class Objects:
         return copy.deepcopy(written)
 
     def _checked(self, resource: Resource, namespace: str, document: Document) -> Document:
-        """Decoded as Go would: types hold, unknown fields are dropped with a warning."""
+        """Decode as Go would: types are checked, and unknown fields are dropped with a warning."""
         given = (document.get("apiVersion"), document.get("kind"))
         if given != (resource.api_version, resource.kind):
             raise Refused(

@@ -35,7 +35,7 @@ _VERBS = {"POST": "create", "PUT": "update"}
 
 
 class _Cut(Exception):
-    """The connection ends here; ``reset``: with a RST."""
+    """Closes the connection; with ``reset``, by sending RST."""
 
     def __init__(self, reset: bool) -> None:
         super().__init__()
@@ -44,9 +44,12 @@ class _Cut(Exception):
 
 @dataclass
 class KubernetesApi:
-    """``tokens``: bearer token → user, seen to by ``look_for_tokens`` before each look.
-    ``watch_s_max``: a watch ends after that; ``bookmark_s``: between two
-    bookmarks; ``can_watch`` False: lists alone; ``framing``: of each answer."""
+    """The API server double.
+
+    ``tokens`` maps bearer tokens to users, and ``look_for_tokens`` refreshes it before each lookup.
+    A watch ends after ``watch_s_max``, and sends a bookmark every ``bookmark_s``. If ``can_watch``
+    is False, only lists work. ``framing`` applies to every response.
+    """
 
     objects: Objects = field(default_factory=Objects)
     tokens: dict[str, str] = field(default_factory=dict)
@@ -81,7 +84,7 @@ class KubernetesApi:
         self._wake()
 
     def cut_watches(self) -> None:
-        """Each open watch breaks off in the middle of its answer."""
+        """Break off each open watch in the middle of its response."""
         for scope, what in list(self._scopes.items()):
             if what == "watch":
                 scope.cancel()
@@ -173,12 +176,12 @@ class KubernetesApi:
         return "watch" in self._scopes.values()
 
     async def wait_watched(self) -> None:
-        """Until a watch is open."""
+        """Wait until a watch is open."""
         while not self.is_watched:
             await self._used.wait()
 
     async def wait_counted(self, verb: str) -> None:
-        """Until such a request has come since ``counts`` was cleared."""
+        """Wait until such a request has arrived since ``counts`` was cleared."""
         while not self.counts[verb]:
             await self._used.wait()
 
@@ -190,7 +193,7 @@ class KubernetesApi:
 
 @dataclass
 class _Exchange:
-    """One request and its answer."""
+    """One request and its response."""
 
     api: KubernetesApi
     stream: trio.SSLStream[trio.SocketStream]
@@ -203,10 +206,10 @@ class _Exchange:
     user: str = ""
     body: Document | None = None
     is_bare: bool = False
-    """What is sent has no framing: the end of the connection ends the answer."""
+    """Whether the response is unframed, so that closing the connection ends it."""
 
     async def run(self) -> bool:
-        """Whether another may follow on this connection."""
+        """Serve the request, and return whether another may follow on this connection."""
         request = await self._next_event()
         if not isinstance(request, h11.Request):
             return False

@@ -37,7 +37,7 @@ class World:
 
 
 async def idle(client: KubernetesClient) -> None:
-    """Until none of its threads is busy."""
+    """Wait until none of its threads is busy."""
     for _ in range(1000):
         if not client.threads_busy:
             return

@@ -20,7 +20,7 @@ from dnslb.model.current_time import Now
 
 
 class CountsFromAnswer(LeaseElection):
-    """The right lasts from when a renewal was sent, not from when it was answered."""
+    """Removes the rule that the lease runs from when a renewal was sent, not from its response."""
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
         assert self._sent is not None
@@ -29,7 +29,7 @@ class CountsFromAnswer(LeaseElection):
 
 
 class CountsUnknown(LeaseElection):
-    """A renewal whose outcome is not known is none."""
+    """Removes the rule that a renewal with an unknown outcome does not count."""
 
     def on_failure(self, now: Now, *, unknown: bool = False, retry_after_s: float = 0.0) -> None:
         sent = self._sent
@@ -39,14 +39,14 @@ class CountsUnknown(LeaseElection):
 
 
 class TrustsRecorded(LeaseElection):
-    """A foreign Lease is waited for no shorter than our own duration, whatever a person wrote."""
+    """Removes the rule that the wait for a foreign Lease is at least our own lease duration."""
 
     def _expiry_of(self, found, record: LeaseRecord | None, at: float) -> float:
         return at if record is None else at + record.duration_s
 
 
 class EmptyIsReleased(LeaseElection):
-    """A holder that a person emptied has given nothing up."""
+    """Removes the rule that a manually cleared holder has not released the Lease."""
 
     def _expiry_of(self, found, record: LeaseRecord | None, at: float) -> float:
         is_empty = record is not None and not record.holder
@@ -54,7 +54,7 @@ class EmptyIsReleased(LeaseElection):
 
 
 class WaitsOnce(LeaseElection):
-    """The wait begins anew with each version."""
+    """Removes the rule that the wait restarts with each new version."""
 
     def _observe(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
@@ -66,7 +66,7 @@ class WaitsOnce(LeaseElection):
 
 
 class HoldsWhatItMade(LeaseElection):
-    """Who makes the Lease waits like everybody else: it may have been deleted a moment ago."""
+    """Removes the rule that a Lease's creator also waits, since it may just have been deleted."""
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
         assert self._sent is not None
@@ -77,7 +77,7 @@ class HoldsWhatItMade(LeaseElection):
 
 
 class KnowsItselfByName(LeaseElection):
-    """An earlier process of this instance is somebody else."""
+    """Removes the rule that an earlier process of this instance counts as another holder."""
 
     def _is_ours(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
         if record is None:
@@ -86,14 +86,14 @@ class KnowsItselfByName(LeaseElection):
 
 
 class KnowsItselfByIdentity(LeaseElection):
-    """Our name in the Lease is our right only where we wrote it."""
+    """Removes the rule that our identity in the Lease counts only if we wrote it."""
 
     def _is_ours(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
         return record is not None and record.holder == self.identity
 
 
 class RenewsAfterGivingUp(LeaseElection):
-    """What was given up is not got back by an answer that was under way."""
+    """Removes the rule that a late response does not restore a lease that was given up."""
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
         sent = self._sent
@@ -105,7 +105,7 @@ class RenewsAfterGivingUp(LeaseElection):
 
 
 class KeepsRightAfterRelease(LeaseElection):
-    """Who releases the Lease has given up the right before."""
+    """Removes the rule that an instance stops writing before it releases the Lease."""
 
     def on_write_sent(self, write: WriteLease, now: Now) -> None:
         super().on_write_sent(write, now)
@@ -114,7 +114,7 @@ class KeepsRightAfterRelease(LeaseElection):
 
 
 class NoRoomForDrift(LeaseElection):
-    """The deadline and a tenth of it are less than the duration."""
+    """Removes the rule that the renew deadline plus a tenth is less than the lease duration."""
 
     def __init__(self, identity: str, timing: LeaseTiming, jitter: Jitter) -> None:
         deadline_s = timing.duration_s - 0.1

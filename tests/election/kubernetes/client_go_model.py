@@ -31,7 +31,7 @@ class GoHouse(House):
         self._leads_until = -math.inf
 
     def hear(self, found: KubernetesObject | None) -> None:
-        """It does not watch."""
+        """Ignore the event, because client-go does not watch."""
 
     def valid_until(self) -> float:
         return self.clocks.true_s(self._leads_until) if self.lives else -math.inf

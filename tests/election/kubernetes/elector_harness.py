@@ -70,7 +70,7 @@ class Board:
 
 
 class Member:
-    """One instance. ``lease``: what it has made public."""
+    """One instance. ``lease`` is the lease that it has announced."""
 
     def __init__(
         self,
@@ -98,7 +98,7 @@ class Member:
         self.life = trio.CancelScope()
 
     def use(self, objects: KubernetesObjects) -> None:
-        """These instead of the door to the server in memory; before `run`."""
+        """Use these objects instead of the in-memory server. Call this before `run`."""
         parts = ElectorContext(
             objects, self.ground, self.workers, self._note, self.board, self._count_error
         )
@@ -128,7 +128,7 @@ class Member:
         self.lease = None
 
     async def wait_publication(self) -> None:
-        """Until a lease is gained, prolonged or lost."""
+        """Wait until a lease is gained, extended or lost."""
         await self.told.wait()
 
     async def wait_loss(self) -> None:
@@ -143,7 +143,7 @@ def spec(server: MemoryServer) -> dict[str, object]:
 
 
 async def wait_holder(*members: Member, within_s: float) -> Member:
-    """Whoever may write first, of these; and never two of them do."""
+    """Return the first of these instances that may write, and assert that there are never two."""
     with trio.fail_after(within_s):
         while True:
             holders = [member for member in members if member.holds()]
@@ -164,7 +164,7 @@ async def running(*members: Member) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def holding(server: MemoryServer) -> AsyncIterator[Member]:
-    """The only instance, as soon as it may write."""
+    """Run a single instance, and provide it as soon as it may write."""
     a = Member(server, "a")
     async with running(a):
         await wait_holder(a, within_s=16)

@@ -79,7 +79,7 @@ class Trouble:
             house.resign(10.0)
 
     def _stop(self, house: House) -> None:
-        """SIGTERM."""
+        """Stop the instance, as on SIGTERM."""
         if house.lives and not house.still:
             house.resign(9999.0)
             house.later(2.5, house.kill)

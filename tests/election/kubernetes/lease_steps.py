@@ -54,7 +54,7 @@ def has_right(one: LeaseElection, seconds: float) -> bool:
 
 
 def held(seconds: float = 0.0) -> LeaseElection:
-    """One that acquired version 2 by what was sent then."""
+    """Return an instance that acquired version 2 with a request sent at that time."""
     one = contest()
     one.on_read(foreign(), at(seconds - 15))
     next_call = write(one, seconds, "acquire")
@@ -64,7 +64,7 @@ def held(seconds: float = 0.0) -> LeaseElection:
 
 
 def write_of(one: LeaseElection) -> WriteLease:
-    """What stands there by its knowledge, as a write."""
+    """Return the instance's view of the Lease as a write."""
     record = one.record
     assert record is not None
     return WriteLease("renew", foreign(1), record, 1.0)

@@ -21,7 +21,7 @@ from dnslb.election.kubernetes.api_codec import (
 from dnslb.errors import KubernetesConflict, KubernetesOutcomeUnknown, KubernetesTemporary
 
 Fate = Literal["done", "hangs", "refused", "unknown", "lost"]
-"""``lost``: carried out, and the answer never comes. ``unknown``: carried out, the line breaks."""
+"""A call's fate. ``lost`` and ``unknown`` are executed, and then hang or lose the connection."""
 
 
 class MemoryServer:

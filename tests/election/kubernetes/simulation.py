@@ -30,7 +30,7 @@ class Conflict(Exception):
 
 @dataclass
 class Server:
-    """The Lease as the server has it."""
+    """The server's copy of the Lease."""
 
     stored: KubernetesObject | None = None
     version: int = 0
@@ -58,14 +58,14 @@ class Server:
         return self.stored
 
     def edit(self, changed: Payload) -> None:
-        """As `kubectl edit` would."""
+        """Change the Lease as `kubectl edit` would."""
         if self.stored is not None:
             self._store(self.stored.uid, {**self.stored.payload, **changed})
 
 
 @dataclass
 class Clocks:
-    """Of one machine: how fast it goes, and what its clocks showed at the beginning."""
+    """One machine's clocks: their rate and their initial values."""
 
     rate: float
     boot_at: float
@@ -140,7 +140,7 @@ class Town:
         self.trail.append(f"{self.true_s:.3f} {text}")
 
     def holders(self) -> list[str]:
-        """Who may write at this instant."""
+        """Return the instances that may write at this instant."""
         return [house.identity for house in self.places if house.valid_until() > self.true_s]
 
     def judge(self) -> None:
@@ -205,7 +205,7 @@ class House:
         self.town.note(f"{self.identity} is killed")
 
     def later(self, seconds: float, act: Callable[[], None]) -> None:
-        """By this run of it, when it does not stand still."""
+        """Schedule a call for this run of the instance, delayed while it is paused."""
         run = self.run
 
         def go() -> None:
@@ -227,7 +227,7 @@ class House:
                 act()
 
     def now(self) -> Now:
-        """As the elector reads it: a wall clock that was set drops the lease."""
+        """Return the time as the elector reads it; a wall clock jump drops the lease."""
         now, last = self.clocks.now(self.town.true_s), self._last
         if last is not None and self.contest is not None:
             jump_s = (now.wall - last.wall) - (now.boot - last.boot)
@@ -263,7 +263,7 @@ class House:
         Call(self, next_call).begin(now)
 
     def resign(self, calm_s: float) -> None:
-        """Gives up; what was under way is at rest a while later."""
+        """Give up the lease; writes in flight finish a little later."""
         if self.contest is not None:
             self.away_until = self.now().boot + calm_s
             self.contest.give_up(self.away_until)
@@ -277,7 +277,7 @@ class House:
 
 
 class Call:
-    """One request on its way, what becomes of it, and what its sender learns."""
+    """One request in flight, its fate, and the result that its sender sees."""
 
     def __init__(self, house: House, next_call: ReadLease | WriteLease) -> None:
         self.house, self.next_call, self.town = house, next_call, house.town
@@ -306,7 +306,7 @@ class Call:
         self.town.after(slow_s, lambda: self.arrive(answer_s, lost=lost))
 
     def arrive(self, answer_s: float, *, lost: bool) -> None:
-        """At the server, whether its sender still waits for it or not."""
+        """Execute the request at the server, whether or not its sender is still waiting."""
         server = self.town.server
         if isinstance(self.next_call, ReadLease):
             found = server.stored

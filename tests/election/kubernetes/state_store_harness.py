@@ -102,5 +102,5 @@ class Ground:
 
 
 async def settle() -> None:
-    """On a mock clock: until everybody waits for something."""
+    """Wait on the mock clock until all tasks are blocked."""
     await trio.testing.wait_all_tasks_blocked()

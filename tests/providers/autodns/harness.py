@@ -27,7 +27,7 @@ TOKEN = FencingToken("tests", 1, 1, "nonce")
 
 
 def run_on_mock_clock(test: Any, *, clock: trio.abc.Clock | None = None, **options: Any) -> object:
-    """For ``pytest.mark.trio(run=...)``: `trio.run` by a clock that the test need not name."""
+    """Call `trio.run` with a mock clock; for use as ``pytest.mark.trio(run=...)``."""
     return trio.run(test, clock=clock or MockClock(autojump_threshold=JUMP_AFTER_S), **options)
 
 
@@ -41,7 +41,7 @@ def a(name: str, *values: str, ttl: int = 60) -> RRset:
 
 
 def foreign(count: int) -> list[dict[str, Any]]:
-    """Records that are nobody's business here, of every awkward kind."""
+    """Return unmanaged records of every awkward kind."""
     return [
         record("", "MX", "mail", pref=10),
         record("", "TXT", "v=spf1 -all", ttl=3600),
@@ -54,7 +54,7 @@ def foreign(count: int) -> list[dict[str, Any]]:
 
 @dataclass
 class Stage:
-    """``lines``: what the dump got."""
+    """A provider and the AutoDNS double. ``lines`` collects the HTTP dump."""
 
     api: AutoDns
     lines: list[str] = field(default_factory=list)
@@ -64,7 +64,7 @@ class Stage:
         self.provider = self.make()
 
     def make(self, **options: Any) -> AutoDnsProvider:
-        """Another provider: another process, as far as AutoDNS can tell."""
+        """Create another provider, which AutoDNS sees as another process."""
         given: dict[str, Any] = {
             "url": self.api.url,
             "username": USER,
@@ -99,11 +99,11 @@ class Stage:
         )
 
     async def refused(self, *names: str) -> dict[str, str]:
-        """Names that could not be written, and why: as `prepare` will say when asked to."""
+        """Return the names that cannot be written, with the reasons that `prepare` would give."""
         return (await self.provider.read_snapshot(ZONE, names)).refused
 
     def values(self, name: str, rtype: str = "A") -> list[str]:
-        """What stands there, by the stand-in's own book."""
+        """Return the values that the double currently stores."""
         return sorted(
             r["value"]
             for r in self.api.zones.records(ZONE)

@@ -56,7 +56,7 @@ async def carry_out(
 
 
 async def change(server: Named, edit: Edit, zone: str = ZONE) -> None:
-    """Somebody else changes the zone."""
+    """Change the zone externally."""
     await trio.to_thread.run_sync(server.change, zone, edit)
 
 
@@ -76,7 +76,7 @@ class ShiftedClock(Clock):
 
 
 class StillClock(ShiftedClock):
-    """Its monotonic time passes only when a test says so."""
+    """A clock whose monotonic time advances only when the test moves it."""
 
     def now(self) -> Now:
         return super().now()._replace(mono=self.mono)
@@ -92,7 +92,7 @@ async def provider_on(
     takes: FencingToken | None = None,
     clock: Clock | None = None,
 ) -> AsyncIterator[Rfc2136Provider]:
-    """``takes``: what it writes into the marker of the zone first."""
+    """Create a provider for the server. It first writes ``takes`` into the zone's marker."""
     provider = Rfc2136Provider(server.address, key, owner_id, ownership, clock=clock)
     try:
         if takes is not None:

@@ -34,8 +34,10 @@ def socket_stream_pair() -> tuple[Stream, Stream]:
 
 @dataclass
 class Peer:
-    """``behave`` gets every message that comes; ``seen``: all of them. ``open``: connections.
-    ``pair``: makes both ends of one."""
+    """A scripted server that passes each message to ``behave``, and records it in ``seen``.
+
+    ``open`` tracks its connections, and ``pair`` creates both ends of one.
+    """
 
     nursery: trio.Nursery
     behave: Behave | None = None
@@ -92,7 +94,7 @@ def response(
     id_change: int = 0,
     flags: int = dns.flags.QR | dns.flags.AA,
 ) -> bytes:
-    """An answer without records, with the length before it."""
+    """Build a length-prefixed response without records."""
     keyring: Any = {dns_key(key).name: dns_key(key)} if key else False
     request = dns.message.from_wire(wire, keyring=keyring)
     made = dns.message.Message(id=(request.id + id_change) & 0xFFFF)
@@ -137,7 +139,7 @@ async def keep_silent(peer: Peer, stream: Stream, wire: bytes) -> None:
 
 
 def say(**options: Any) -> Behave:
-    """Answers each message, otherwise than it should: as `response` has it."""
+    """Return a behaviour that replies to each message with `response` and these options."""
 
     async def behave(peer: Peer, stream: Stream, wire: bytes) -> None:
         await stream.send_all(response(wire, peer.key, **options))
@@ -146,7 +148,7 @@ def say(**options: Any) -> Behave:
 
 
 def only(opcode: dns.opcode.Opcode, other: Behave) -> Behave:
-    """``other`` for messages of this kind, the plain answer for the rest."""
+    """Use ``other`` for messages of this kind, and the normal response for the rest."""
 
     async def behave(peer: Peer, stream: Stream, wire: bytes) -> None:
         chosen = other if wire[2] >> 3 & 15 == opcode else answer

@@ -57,7 +57,7 @@ AFTER = rrset(WWW, "192.0.2.1")
 
 
 class Stage:
-    """``zone``: what stands at first; more keywords are settings of the class."""
+    """A provider whose initial records are ``zone``. Further keywords are the class's settings."""
 
     def __init__(self, directory: Path, zone: Zone | None = None, **settings: Any) -> None:
         self.path = directory / "zone.json"
@@ -86,7 +86,7 @@ class Stage:
         before_look: Callable[[], object] = lambda: None,
         **hooks: Callable[[], object],
     ) -> WriteReceipt:
-        """``before_look``: what happens after the write was prepared."""
+        """Write a change. ``before_look`` is called after the write was prepared."""
         wanted = plan(*(change(before, after) for before, after in changes))
 
         async def write() -> WriteReceipt:
@@ -97,7 +97,7 @@ class Stage:
         return trio.run(write)
 
     def fence(self, do: Callable[[ServiceFence], Any]) -> Any:
-        """``do``: what is asked of the fence."""
+        """Run the operation ``do`` on the fence."""
         fence = self.local().fence
         assert fence is not None
 
@@ -144,7 +144,7 @@ class LocalJob:
         return answer
 
     async def aclose(self) -> None:
-        """There is no process."""
+        """Do nothing, because there is no process."""
 
 
 class LocalService(OctodnsService):
@@ -193,7 +193,7 @@ async def prepared(stage: Stage) -> AsyncIterator[PreparedWrite]:
 
 
 def worker_of(write: Any) -> Worker:
-    """That of a write that was prepared."""
+    """Return the worker of a prepared write."""
     worker: Worker = write.work._session._job._worker
     return worker
 

@@ -45,7 +45,7 @@ SPACES = (" ", "\t", "   ", " \t ")
 
 @dataclass(frozen=True)
 class Style:
-    """``default_ttl``: the line that opens the file, or nothing."""
+    """A zone file's style. ``default_ttl`` is its first line, if it has one."""
 
     newline: str
     default_ttl: str
@@ -64,7 +64,9 @@ styles = st.builds(
 
 @st.composite
 def records(draw: st.DrawFn, owner: str, data: str, *, may_inherit: bool) -> str:
-    """One record of ``owner``; of two ways to write its name and three to write its TTL."""
+    """Generate one record of ``owner``, with its name in one of two forms and its TTL in one of
+    three.
+    """
     space = draw(st.sampled_from(SPACES))
     inherits = may_inherit and draw(st.booleans())
     ttl = draw(st.sampled_from(("", "60 ", "60 ", "5m ")))
@@ -76,7 +78,7 @@ def records(draw: st.DrawFn, owner: str, data: str, *, may_inherit: bool) -> str
 
 @st.composite
 def blocks(draw: st.DrawFn) -> str:
-    """Records of one owner in a row, gaps among them."""
+    """Generate consecutive records of one owner, with gaps between them."""
     owner = draw(st.sampled_from(OURS + OURS + THEIRS))
     rows = draw(st.lists(st.sampled_from(("A", "AAAA", "other", "other")), min_size=2, max_size=5))
     text = ""

@@ -34,15 +34,14 @@ async def serving(serve: Serve, context: ssl.SSLContext | None = None) -> AsyncI
 
 
 def shown(certificate: trustme.LeafCert) -> ssl.SSLContext:
-    """A server's context with this certificate."""
+    """Return a server context with this certificate."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     certificate.configure_cert(context)
     return context
 
 
 def answering(*pieces: bytes, asked: list[bytes] | None = None, closing: bool = False) -> Serve:
-    """Reads a request, writes the pieces, and waits for the other side to go, unless it is the
-    first to go itself (``closing``)."""
+    """Read a request and write the pieces, then close (``closing``) or wait for the client to."""
 
     async def serve(stream: trio.abc.Stream) -> None:
         request = b""
@@ -67,14 +66,14 @@ async def hang_up(stream: trio.abc.Stream) -> None:
 
 
 async def hang(stream: trio.abc.Stream) -> None:
-    """Reads, and never answers."""
+    """Read the request, and never respond."""
     while await stream.receive_some(4096):
         pass
 
 
 @contextlib.contextmanager
 def listening() -> Iterator[int]:
-    """A port whose connections are made by the kernel alone: no descriptor comes and goes."""
+    """Provide a port whose connections only the kernel accepts, so that no descriptor is opened."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
@@ -83,7 +82,7 @@ def listening() -> Iterator[int]:
 
 @contextlib.contextmanager
 def refusing() -> Iterator[int]:
-    """A port that nobody listens on, and nobody can take."""
+    """Provide a reserved port that refuses connections."""
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         yield sock.getsockname()[1]
@@ -91,7 +90,9 @@ def refusing() -> Iterator[int]:
 
 @contextlib.contextmanager
 def silent() -> Iterator[int]:
-    """A port that answers no connection: the listener's queue is full, so Linux drops more."""
+    """Provide a port on which connections time out: its backlog is full, so Linux drops
+    new ones.
+    """
     with contextlib.ExitStack() as stack:
         listener = stack.enter_context(socket.socket())
         listener.bind(("127.0.0.1", 0))

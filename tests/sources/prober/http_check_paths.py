@@ -17,7 +17,7 @@ from tests.patience import PATIENCE_S
 async def check(
     monitor: Monitor, trust: TrustStore | None = None, names: Collection[str] = ()
 ) -> CheckResult:
-    """What both say."""
+    """Run the check in both ways, and return their common result."""
     result = await http.check(monitor, trust, names)
     assert await check_without_task(monitor, trust, names) == result
     return result
@@ -33,7 +33,7 @@ async def check_without_task(
 async def check_all(
     monitors: Collection[Monitor], trust: TrustStore | None = None, names: Collection[str] = ()
 ) -> list[CheckResult]:
-    """As the prober makes them, all at once."""
+    """Run the checks concurrently, as the prober does."""
     found: list[CheckResult] = []
     async with trio.open_nursery() as nursery:
         nap = trio.CancelScope()

@@ -38,7 +38,7 @@ def status(monitor: Monitor, healthy: bool, **more: object) -> dict[str, object]
 
 
 class Stage:
-    """A receiver, what it delivers, and what it needs to be spoken to."""
+    """A receiver, its delivered reports, and the credentials for connecting to it."""
 
     def __init__(self, directory: Path, *monitors: Monitor, limits: HttpLimits = LIMITS) -> None:
         self.authority = Authority(directory / "ca")
