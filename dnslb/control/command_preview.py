@@ -1,7 +1,7 @@
 """Previews the effect of operator commands without executing them. No I/O.
 
 A preview is only advisory: the controller validates each command again when it is submitted
-(`decide.state.operator_commands`).
+(`decide.commands.operator_commands`).
 """
 
 from __future__ import annotations

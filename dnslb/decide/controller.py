@@ -16,6 +16,9 @@ from typing import TypeVar
 
 from dnslb.api.legacy_text import change_event
 from dnslb.decide.changes.plan import Planner
+from dnslb.decide.check_detection import CheckDetector
+from dnslb.decide.commands.command_order import accept_in_order
+from dnslb.decide.commands.operator_commands import CommandContext
 from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.event_loop_stalls import StallTracker
 from dnslb.decide.events_and_actions import (
@@ -52,16 +55,13 @@ from dnslb.decide.guard.startup_gate import StartupGate
 from dnslb.decide.health.removed_addresses import with_removed_endpoints
 from dnslb.decide.health.votes import AgentTracker
 from dnslb.decide.selection.balancer_set import BalancerSet
-from dnslb.decide.state.check_detection import CheckDetector
-from dnslb.decide.state.command_order import accept_in_order
 from dnslb.decide.state.discovered import DiscoveredEndpoints
-from dnslb.decide.state.operator_commands import CommandContext
-from dnslb.decide.state.ownership_after_migration import RelocatedOwnership
 from dnslb.decide.state.store_client import CommandResult, StoreClient
 from dnslb.decide.status import explanations
+from dnslb.decide.status.peer_changes import changes_between
 from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
-from dnslb.decide.writes.peer_changes import changes_between
+from dnslb.decide.writes.ownership_after_migration import RelocatedOwnership
 from dnslb.decide.writes.provider_results import ProviderResults
 from dnslb.decide.writes.rejection_expiry import lapsed_rejections
 from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import Committed, StateLoaded
-from dnslb.decide.writes.peer_changes import changes_between
+from dnslb.decide.status.peer_changes import changes_between
 from dnslb.journal.codec.input_codec import EventReader, is_cluster_settings
 from dnslb.journal.codec.line_format import (
     AnyLine,

@@ -16,7 +16,7 @@ from dnslb.decide.events_and_actions import (
     StateLoaded,
     ZoneResultBatch,
 )
-from dnslb.decide.writes.peer_changes import changes_between
+from dnslb.decide.status.peer_changes import changes_between
 from dnslb.journal.codec.input_codec import EventReader
 from dnslb.journal.codec.line_format import (
     AgentsLine,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.decide.state.active_config import load_balancer_digests
+from dnslb.decide.changes.active_config import load_balancer_digests
 from tests.config.loading import Loader
 
 GENERAL = """

@@ -13,7 +13,7 @@ from dnslb.decide.events_and_actions import (
     ReportArrived,
     SettingsChanged,
 )
-from dnslb.decide.writes.change_status_tracker import DONE_MAX
+from dnslb.decide.status.change_history import DONE_MAX
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import GuardSettings

@@ -15,7 +15,7 @@ from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_s
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.selection.balancer import find_override
 from dnslb.decide.status import explanations
-from dnslb.decide.writes.change_status_tracker import DONE_MAX
+from dnslb.decide.status.change_history import DONE_MAX
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.dns.proxied_names import PROXY_SETTLE_S
 from dnslb.model.dns.records import RRsetKey

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+from dnslb.decide.changes.active_config import ActiveConfiguration
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import Deletion, Describe, Problem, Reason, Update
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.changes.rewrite_backoff import RepairBackoff
 from dnslb.decide.guard.withdrawal_guard import Withdrawal, is_approved
 from dnslb.decide.selection.balancer import Balancer, find_pause
-from dnslb.decide.state.active_config import ActiveConfiguration
 from dnslb.decide.state.store_client import WriteAheadState
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now

@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
+from dnslb.decide.commands.operator_commands import AcceptedCommand
 from dnslb.decide.events_and_actions import Action, Commit
 from dnslb.decide.guard.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.state.later_name_overrides import overrides_for_later_names
 from dnslb.decide.state.new_provider_overrides import inherited_overrides
-from dnslb.decide.state.operator_commands import AcceptedCommand
 from dnslb.decide.state.override_expiry import OverrideExpiry
 from dnslb.decide.state.record_attributes import RecordMemory
 from dnslb.decide.zones.failure_backoff import RetryBackoff

@@ -28,7 +28,7 @@ from dnslb.decide.status.alerts.zones import (
     provider_failure_alerts,
     zone_failure_alerts,
 )
-from dnslb.decide.writes.change_status_tracker import ChangeHistory
+from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.zones.failure_backoff import FailureStreak
 from dnslb.decide.zones.work_queues import DueTimes
 from dnslb.decide.zones.zone import ZoneState

@@ -9,7 +9,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import is_or_are, join_limited
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import UnsafePlan
-from dnslb.decide.state.check_detection import DetectionProblem
+from dnslb.decide.check_detection import DetectionProblem
 from dnslb.decide.status.alerts.balancers import check_detection_alert
 from dnslb.decide.status.alerts.changes import held_change_alerts, problem_alert
 from dnslb.decide.status.alerts.instance import state_store_alert

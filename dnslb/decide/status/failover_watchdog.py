@@ -15,7 +15,7 @@ from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.guard.total_outages import RETURN_S
 from dnslb.decide.selection.balancer import Balancer, find_override, find_pause
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.writes.change_status_tracker import ChangeHistory
+from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState

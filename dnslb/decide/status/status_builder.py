@@ -9,10 +9,10 @@ from collections import Counter
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
 from dnslb.decide.health.votes import AgentTracker, VoteCount
 from dnslb.decide.selection.balancer import Balancer
-from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.alert_list import AlertList
 from dnslb.decide.status.alerts.agents import agent_alerts, startup_gate_alerts

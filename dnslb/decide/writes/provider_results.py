@@ -14,10 +14,10 @@ from dnslb.decide.events_and_actions import (
     ZoneRead,
 )
 from dnslb.decide.selection.balancer_set import BalancerSet
-from dnslb.decide.state.ownership_after_migration import RelocatedOwnership
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status import explanations
-from dnslb.decide.writes.change_status_tracker import change_id
+from dnslb.decide.status.change_history import change_id
+from dnslb.decide.writes.ownership_after_migration import RelocatedOwnership
 from dnslb.decide.writes.write_dispatch import WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.current_time import Now

@@ -14,6 +14,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from dnslb.api import legacy_text
+from dnslb.decide.changes.active_config import ActiveConfiguration
 from dnslb.decide.changes.plan import Planner
 from dnslb.decide.changes.reasons import UnsafePlan
 from dnslb.decide.changes.record_diff import (
@@ -31,11 +32,10 @@ from dnslb.decide.events_and_actions import Action, ApplyPlan, CancelWrite
 from dnslb.decide.guard.startup_gate import StartupGate
 from dnslb.decide.guard.withdrawal_guard import Withdrawal
 from dnslb.decide.selection.balancer import Balancer
-from dnslb.decide.state.active_config import ActiveConfiguration
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status import explanations
+from dnslb.decide.status.change_history import ChangeHistory, FailureDurationLookup
 from dnslb.decide.status.plan_text import describe_wait
-from dnslb.decide.writes.change_status_tracker import ChangeHistory, FailureDurationLookup
 from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.decide.zones.pacing import WAITS_FOR_BUDGET
 from dnslb.decide.zones.registry import ZoneRegistry

@@ -20,7 +20,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
-from dnslb.decide.writes.peer_changes import changed_rrsets
+from dnslb.decide.status.peer_changes import changed_rrsets
 from dnslb.journal.codec.input_codec import EventReader
 from dnslb.journal.codec.line_format import (
     AnyLine,

@@ -136,7 +136,7 @@ class ConfigDigests:
     digest: str = ""
     """The digest of the whole configuration; "" if no instance has written yet."""
     prints: Mapping[str, bytes] = field(default_factory=dict)
-    """The digests of each load balancer, in the format of `dnslb.decide.state.active_config`."""
+    """The digests of each load balancer, in the format of `dnslb.decide.changes.active_config`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ from dnslb.daemon.observe.logs import set_up_logging
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.status.alert_list import AlertList
-from dnslb.decide.writes.change_status_tracker import ChangeHistory
+from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import FencingToken, Lease

@@ -13,7 +13,7 @@ from dnslb.daemon.commands.propagation_wait import (
     why_too_late,
 )
 from dnslb.decide.events_and_actions import RespondToCommand
-from dnslb.decide.writes.change_status_tracker import DONE_MAX
+from dnslb.decide.status.change_history import DONE_MAX
 from dnslb.model.operator_commands import Command, OperatorState, Override, Pause
 from dnslb.model.views.status import ChangeView, EndpointView, Status
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture

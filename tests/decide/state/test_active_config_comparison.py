@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from dnslb.decide.changes.active_config import load_balancer_digests
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
-from dnslb.decide.state.active_config import load_balancer_digests
 from dnslb.election import state_codec
 from dnslb.election.raft.storage import state_machine
 from dnslb.model.state.stored_state import ActivateConfig, RecordDecisions

@@ -11,7 +11,7 @@ from dnslb.decide.events_and_actions import (
     ReportArrived,
     StateLoaded,
 )
-from dnslb.decide.writes.peer_changes import changes_between
+from dnslb.decide.status.peer_changes import changes_between
 from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, VerificationReport
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings

@@ -55,6 +55,7 @@ def cluster_digests(path: Path, release: str) -> dict[str, object]:
     config = load(path, *RAFT)
     prints_of = find(
         "prints_of",
+        "decide.changes.active_config",
         "decide.state.active_config",
         "decide.state.precedent",
         "decide.precedent",

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from dnslb.decide.state.operator_commands import (
+from dnslb.decide.commands.operator_commands import (
     AcceptedCommand,
     CommandContext,
     affected_by,

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from dnslb.api import legacy_text
-from dnslb.decide.writes.change_status_tracker import build_change_view, change_id
+from dnslb.decide.status.change_history import build_change_view, change_id
 from dnslb.model.dns.records import Change, RRset, RRsetKey
 from dnslb.model.state.stored_state import Checkpoint, OwnedRRset
 from dnslb.model.views.status import ChangeView

@@ -1,0 +1,1 @@
+"""Validates operators' commands, turns them into state changes, and words the responses."""
