@@ -6,20 +6,17 @@ A detected check takes effect only once it is stored, so that every leader uses 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple
+from dataclasses import dataclass
 
-from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.health.votes import VoteDetails
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.status.explanations import STORE_NEXT_STEP
 from dnslb.model.balancers.auto_checks import (
     AutoCheck,
     AutoChecks,
     DetectionResult,
     StoredAutoCheck,
-    describe_check,
     detect_check,
     detection_result,
     healthy_results,
@@ -42,11 +39,41 @@ _NAMES_PER_BATCH = 100
 _NAMES_PER_S = 500.0
 
 
-class DetectionProblem(NamedTuple):
-    """A problem with a name's auto-detected check, and the next step for the operator."""
+@dataclass(frozen=True, slots=True)
+class NotSaved:
+    """The detected check could not be stored."""
 
-    sentence: str
-    step: str
+    error: str
+
+
+@dataclass(frozen=True, slots=True)
+class StartedResponding:
+    """The servers have begun to respond over HTTP, but not yet for `RELEARN_S`."""
+
+
+@dataclass(frozen=True, slots=True)
+class NoPage:
+    """The servers return no page that could be checked."""
+
+    seen: list[DetectionResult]
+    has_tcp_check: bool
+
+
+@dataclass(frozen=True, slots=True)
+class NeverPassed:
+    """Some servers have never passed their check."""
+
+    failing: list[tuple[str, Reason]]
+
+
+@dataclass(frozen=True, slots=True)
+class ChangedResponse:
+    """All servers respond, but fail their check. The new response may be intentional."""
+
+    seen: list[DetectionResult]
+
+
+DetectionProblem = NotSaved | StartedResponding | NoPage | NeverPassed | ChangedResponse
 
 
 class CheckDetector:
@@ -58,11 +85,11 @@ class CheckDetector:
 
     def __init__(self) -> None:
         # The auto-detected checks that are stored and in effect, by name.
-        self.in_force: AutoChecks = {}
+        self.active: AutoChecks = {}
         # The current detection problem, for each name that has a problem.
-        self.notes: dict[str, DetectionProblem] = {}
-        # The names whose entry in ``notes`` changed; the status builder clears this set.
-        self.renoted: set[str] = set()
+        self.problems: dict[str, DetectionProblem] = {}
+        # The names whose entry in ``problems`` changed; the status builder clears this set.
+        self.changed_problems: set[str] = set()
         # The load balancers whose detection is incomplete.
         self._incomplete: dict[str, LoadBalancer] = {}
         self._configured: frozenset[str] = frozenset()
@@ -88,21 +115,21 @@ class CheckDetector:
         self._incomplete = {
             lb.name: lb
             for lb in lbs
-            if lb.name not in self.in_force or lb.visits.asked or lb.visits.unseen
+            if lb.name not in self.active or lb.visits.asked or lb.visits.unseen
         }
         self._quorum = settings.quorum
         self._last_results = []
         self._candidate_checks = {
-            n: way for n, way in self._candidate_checks.items() if n in self._configured
+            n: check for n, check in self._candidate_checks.items() if n in self._configured
         }
         self._unstored_checks.clear()
-        for name in self.notes.keys() - self._configured:
+        for name in self.problems.keys() - self._configured:
             self._set_problem(name, None)
 
-    def adopt(self, ways: AutoChecks) -> bool:
+    def adopt(self, checks: AutoChecks) -> bool:
         """Put the stored checks into effect, and return whether they changed."""
-        before, self.in_force = self.in_force, ways
-        return ways != before
+        before, self.active = self.active, checks
+        return checks != before
 
     def detect(
         self,
@@ -112,64 +139,54 @@ class CheckDetector:
         now: Now,
     ) -> None:
         """Auto-detect health checks from the agents' current reports, and record problems in
-        ``notes``.
+        ``problems``.
 
         ``evaluated`` names the load balancers whose health may have changed.
         """
         if not self._configured:
             return
         names = self._configured.intersection(evaluated)
-        heard = [(votes, report.reasons) for votes, report in details.fresh]
-        if heard != self._last_results:
-            self._last_results = heard
+        results = [(votes, report.reasons) for votes, report in details.fresh]
+        if results != self._last_results:
+            self._last_results = results
             names = names.union(self._incomplete)
         for name in sorted(names.union(self._candidate_checks)):
-            note = self._detect_one(balancers[name], details, now)
+            problem = self._detect_one(balancers[name], details, now)
             if name in self._unstored_checks and self._commit_error:
-                text = f"cannot save the auto-detected check of {name}"
-                note = DetectionProblem(
-                    f"{text}, so DNS is unchanged: {self._commit_error}", STORE_NEXT_STEP
-                )
-            self._set_problem(name, note)
+                problem = NotSaved(self._commit_error)
+            self._set_problem(name, problem)
 
-    def _set_problem(self, name: str, note: DetectionProblem | None) -> None:
-        if note == self.notes.get(name):
+    def _set_problem(self, name: str, problem: DetectionProblem | None) -> None:
+        if problem == self.problems.get(name):
             return
-        self.renoted.add(name)
-        if note is None:
-            del self.notes[name]
+        self.changed_problems.add(name)
+        if problem is None:
+            del self.problems[name]
         else:
-            self.notes[name] = note
+            self.problems[name] = problem
 
     def _detect_one(
         self, balancer: Balancer, details: VoteDetails, now: Now
     ) -> DetectionProblem | None:
         """Run detection for one load balancer, and return its problem, if it has one."""
         lb = balancer.lb
-        known = self.in_force.get(lb.name)
+        known = self.active.get(lb.name)
         if known is None or known.way.protocol == "tcp":
             seen = self._agreed_responses(lb, details)
-            way = detect_check(seen)
+            check = detect_check(seen)
             # If the servers did not respond over HTTP at first but do now, wait until they have
             # kept responding for a while. They may not be web servers: even on a mail server, an
             # ACME client can listen on port 80 for a few seconds.
-            is_new = known is None and lb.name in self.notes
-            is_brief = way is not None and way.protocol == "http" and is_new
-            if not self._is_stable(lb.name, way if is_brief else None, now) and is_brief:
-                text = (
-                    f"the servers of {lb.name} have started to respond over HTTP. DNS is "
-                    "unchanged for now; dnslb will choose a health check when"
-                )
-                return DetectionProblem(
-                    f"{text} they have kept responding for {RELEARN_S:g} s", "no action needed"
-                )
-            if way is not None and (known is None or way.protocol != "tcp"):
-                self._unstored_checks[lb.name] = _to_detected_check(way, seen)
+            is_new = known is None and lb.name in self.problems
+            is_brief = check is not None and check.protocol == "http" and is_new
+            if not self._is_stable(lb.name, check if is_brief else None, now) and is_brief:
+                return StartedResponding()
+            if check is not None and (known is None or check.protocol != "tcp"):
+                self._unstored_checks[lb.name] = _to_detected_check(check, seen)
             elif known is not None:
                 self._record_first_pass(balancer, known)
-            if way is not None and way.protocol != "tcp":
-                return None
-            return _no_page_problem(lb.name, seen, known)
+            has_page = check is not None and check.protocol != "tcp"
+            return NoPage(seen, known is not None) if seen and not has_page else None
         if balancer.living:
             self._candidate_checks.pop(lb.name, None)
             self._record_first_pass(balancer, known)
@@ -180,10 +197,10 @@ class CheckDetector:
 
     def _record_first_pass(self, balancer: Balancer, known: StoredAutoCheck) -> None:
         """Record the addresses that have passed their check for the first time."""
-        alive = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
-        if alive:
-            lived = tuple(sorted({*known.lived, *alive}))
-            self._unstored_checks[balancer.lb.name] = known._replace(lived=lived)
+        passing = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
+        if passing:
+            passed = tuple(sorted({*known.lived, *passing}))
+            self._unstored_checks[balancer.lb.name] = known._replace(lived=passed)
 
     def _agreed_responses(self, lb: LoadBalancer, details: VoteDetails) -> list[DetectionResult]:
         """Return the majority's result for each HTTP check of the load balancer's servers.
@@ -209,20 +226,20 @@ class CheckDetector:
 
         The new check must not be weaker than the old one, and must work for most of the servers.
         """
-        way = detect_check(seen)
-        if way is None or is_weaker(way, old) or not works_for_majority(way, seen):
+        check = detect_check(seen)
+        if check is None or is_weaker(check, old) or not works_for_majority(check, seen):
             self._candidate_checks.pop(lb.name, None)
             return
-        if self._is_stable(lb.name, way, now):
-            self._unstored_checks[lb.name] = _to_detected_check(way, seen)
+        if self._is_stable(lb.name, check, now):
+            self._unstored_checks[lb.name] = _to_detected_check(check, seen)
 
-    def _is_stable(self, name: str, way: AutoCheck | None, now: Now) -> bool:
+    def _is_stable(self, name: str, check: AutoCheck | None, now: Now) -> bool:
         """Return whether detection has given the same new check for at least `RELEARN_S`."""
-        if way is None:
+        if check is None:
             self._candidate_checks.pop(name, None)
             return False
-        if self._candidate_checks.get(name, (None, 0.0))[0] != way:
-            self._candidate_checks[name] = way, now.mono
+        if self._candidate_checks.get(name, (None, 0.0))[0] != check:
+            self._candidate_checks[name] = check, now.mono
         return now.mono >= self._candidate_checks[name][1] + RELEARN_S
 
     def next_due(self, now: Now) -> float | None:
@@ -240,8 +257,8 @@ class CheckDetector:
 
         A dry run uses this to apply new checks without storing them.
         """
-        news, self._unstored_checks = self._unstored_checks, {}
-        return {**self.in_force, **news}
+        unstored, self._unstored_checks = self._unstored_checks, {}
+        return {**self.active, **unstored}
 
     def propose(self, store: StoreClient, now: Now) -> list[Commit]:
         """Return a state commit with the newly auto-detected checks, or [] if none is needed now.
@@ -253,37 +270,35 @@ class CheckDetector:
         changes: dict[str, StoredAutoCheck | None] = {
             name: known
             for name, known in self._unstored_checks.items()
-            if self.in_force.get(name) != known
+            if self.active.get(name) != known
         }
-        changes |= dict.fromkeys(self.in_force.keys() - self._configured)
+        changes |= dict.fromkeys(self.active.keys() - self._configured)
         self._unstored_checks.clear()
         if not changes:
             return []
-        commit = store.propose_change(RecordAutoChecks(changes))
+        commit = store.propose(RecordAutoChecks(changes))
         self._ticket, self._proposed = commit.ticket, changes
         # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
         many = max(0, len(self._configured) - _NAMES_PER_BATCH)
         self._not_before_mono = now.mono + many / _NAMES_PER_S
         return [commit]
 
-    def on_committed(self, ticket: int) -> dict[str, str]:
-        """Handle a successful state commit, and return a log message for each name whose check it
-        changed.
+    def on_committed(self, ticket: int) -> list[tuple[str, AutoCheck, str]]:
+        """Handle a successful state commit, and return each name, check and path that it changed.
 
         The result is empty if the commit did not come from `propose`.
         """
         if self._ticket != ticket:
-            return {}
+            return []
         self._ticket, self._commit_error = None, ""
         changes, self._proposed = self._proposed, {}
-        return {
-            name: describe_check(name, known.way, self._paths.get(name, "/"))
+        return [
+            (name, known.way, self._paths.get(name, "/"))
             for name, known in changes.items()
-            if known is not None
-            and (name not in self.in_force or self.in_force[name].way != known.way)
-        }
+            if known is not None and (name not in self.active or self.active[name].way != known.way)
+        ]
 
-    def on_commit_failed(self, ticket: int, sentence: str, now: Now) -> bool:
+    def on_commit_failed(self, ticket: int, error: str, now: Now) -> bool:
         """Handle a failed state commit, and return whether that commit contained auto-detected
         checks.
 
@@ -291,31 +306,14 @@ class CheckDetector:
         """
         if self._ticket != ticket:
             return False
-        self._ticket, self._commit_error, self._last_results = None, sentence, []
+        self._ticket, self._commit_error, self._last_results = None, error, []
         self._not_before_mono = now.mono + _RETRY_S
         return True
 
 
-def _to_detected_check(way: AutoCheck, seen: Iterable[DetectionResult]) -> StoredAutoCheck:
-    lived = {one.host for one in healthy_results(way.protocol, seen)}
-    return StoredAutoCheck(way, tuple(sorted(lived)))
-
-
-def _no_page_problem(
-    name: str, seen: list[DetectionResult], known: StoredAutoCheck | None
-) -> DetectionProblem | None:
-    """Return the problem for a name whose servers return no page that could be checked."""
-    if not seen:
-        return None
-    stays = (
-        "DNS is unchanged"
-        if known is None
-        else "only the TCP ports are checked, so HTTP errors do not trigger failover"
-    )
-    return DetectionProblem(
-        f"{describe_detection_failure(name, seen)}; meanwhile {stays}",
-        detection_failure_advice(seen),
-    )
+def _to_detected_check(check: AutoCheck, seen: Iterable[DetectionResult]) -> StoredAutoCheck:
+    passed = {one.host for one in healthy_results(check.protocol, seen)}
+    return StoredAutoCheck(check, tuple(sorted(passed)))
 
 
 def _never_passed_problem(balancer: Balancer, details: VoteDetails) -> DetectionProblem | None:
@@ -326,38 +324,18 @@ def _never_passed_problem(balancer: Balancer, details: VoteDetails) -> Detection
         why = details.why_down(details.monitors.index_of[one.monitor])
         if why and one.address in lb.visits.unseen and one.address not in balancer.living:
             failing.setdefault(one.address, why)
-    if not failing:
-        return None
-    address, why = next(iter(failing.items()))
-    more = len(failing) - 1
-    others = f" and {more} other address{'es' if more > 1 else ''}" if more else ""
-    return DetectionProblem(
-        f"{address}{others} never passed the health check of {lb.name} ({why}); dnslb treats "
-        "such an address as unknown and leaves its record unchanged",
-        f"fix the server, or take it out of DNS with dnslbctl drain {address} --lb {lb.name} "
-        "--reason down",
-    )
+    return NeverPassed(list(failing.items())) if failing else None
 
 
 def _changed_response_problem(
-    lb: LoadBalancer, way: AutoCheck, details: VoteDetails
+    lb: LoadBalancer, check: AutoCheck, details: VoteDetails
 ) -> DetectionProblem | None:
-    """Return the problem for a name whose servers all respond but fail their check.
-
-    The new response may be intentional, so the operator is asked to accept it.
-    """
+    """Return the problem for a name whose servers all respond but fail their check."""
     pages = [
         one
         for one in lb.visits.checks
-        if one.monitor.protocol == way.protocol and not is_options_check(one.monitor)
+        if one.monitor.protocol == check.protocol and not is_options_check(one.monitor)
     ]
     why = [details.why_down(details.monitors.index_of[one.monitor]) for one in pages]
     seen = list(map(detection_result, pages, why))
-    if not all(why) or not all(one.is_working for one in seen):
-        return None
-    answers = ", ".join(dict.fromkeys(str(one) for one in seen))
-    return DetectionProblem(
-        f"all servers of {lb.name} fail the auto-detected health check, because their response "
-        f"({answers}) has changed since the check was chosen",
-        f"if the new response is correct, run dnslbctl learn {lb.name}",
-    )
+    return ChangedResponse(seen) if all(why) and all(one.is_working for one in seen) else None

@@ -11,22 +11,18 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection, Generator, Iterator
 from dataclasses import replace
-from itertools import islice
 from typing import TypeVar
 
-from dnslb.api.legacy_text import change_event
 from dnslb.decide.changes.plan import Planner
 from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.commands.command_order import accept_in_order
-from dnslb.decide.commands.operator_commands import CommandContext
-from dnslb.decide.event_log_buffer import EventLogBuffer
+from dnslb.decide.commands.operator_commands import CommandContext, build_response
 from dnslb.decide.event_loop_stalls import StallTracker
 from dnslb.decide.events_and_actions import (
     Action,
     CommandReceived,
     CommitFailed,
     Committed,
-    DeadlineReached,
     EndpointsDiscovered,
     Event,
     GiveUpLease,
@@ -57,14 +53,15 @@ from dnslb.decide.health.votes import AgentTracker
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.discovered import DiscoveredEndpoints
 from dnslb.decide.state.store_client import CommandResult, StoreClient
-from dnslb.decide.status import explanations
-from dnslb.decide.status.peer_changes import changes_between
+from dnslb.decide.status.change_history import ChangeHistory
+from dnslb.decide.status.controller_log import ControllerLog
 from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
+from dnslb.decide.status.write_log import WriteLog
 from dnslb.decide.writes.ownership_after_migration import RelocatedOwnership
 from dnslb.decide.writes.provider_results import ProviderResults
 from dnslb.decide.writes.rejection_expiry import lapsed_rejections
-from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher
+from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher, flap_history
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.auto_checks import AutoChecks
@@ -74,14 +71,10 @@ from dnslb.model.dns.records import Failure
 from dnslb.model.election.lease import Lease
 from dnslb.model.operator_commands import ANY_SCOPE
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import Checkpoint
+from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import LONG_STALL_S
 
-_DETECTIONS_LOGGED_MAX = 20
-"""The most auto-detected checks that are logged per pass."""
-_CHANGES_LOGGED_MAX = 100
-"""The most DNS changes by another instance that are logged per pass."""
 _RELEASED_NAMES_MAX = 1000
 """The number of released names that are remembered, so that a repeated release succeeds."""
 
@@ -128,31 +121,22 @@ class Controller:
         self._discovered = DiscoveredEndpoints()
         self._check_detector = CheckDetector()
         self._agents = AgentTracker()
-        self._zones = ZoneRegistry()
-        self._store = StoreClient()
+        self._zones = zones = ZoneRegistry()
+        self._store = store = StoreClient()
         self._gate = StartupGate()
-        self._log = EventLogBuffer()
-        self._stalls = StallTracker(self._log)
+        self._log = ControllerLog()
+        self._stalls = StallTracker()
         self._balancers = BalancerSet(self._agents, self._zones, self._store, self._log)
-        self._writer = WriteDispatcher(
-            self._zones,
-            self._store,
-            self._log,
-            self._balancers.failing_for_s,
-            Planner(describe_reason),
-        )
-        self._relocation = RelocatedOwnership(self._zones, self._store, self._log)
+        self._history = ChangeHistory(self._balancers.failing_for_s)
+        self._write_log = log = WriteLog(self._log, self._history, self._balancers)
+        planner = Planner(describe_reason)
+        self._writer = WriteDispatcher(zones, store, self._balancers, planner, self._history, log)
+        self._relocation = RelocatedOwnership(zones, store, log)
         self._results = ProviderResults(
-            self._zones,
-            self._store,
-            self._writer,
-            self._relocation,
-            self._balancers,
-            self._log,
-            self._stop_writing_if_fenced,
+            zones, store, self._writer, self._relocation, self._balancers, log, self._stop_if_fenced
         )
         self._status = StatusBuilder(
-            self._agents, self._zones, self._store, self._writer, self._check_detector
+            self._agents, zones, store, self._writer.queue, self._history, self._check_detector
         )
         self._lease: Lease | None = None
         self._fenced_out: FencedOutLease | None = None
@@ -182,14 +166,15 @@ class Controller:
         event is passed in.
         """
         self._actions = []
-        self._log_clock_step(now)
+        if jump_s := self._store.expiry.detect_clock_step(now):
+            self._log.on_clock_step(jump_s, now)
         if stalled_s := self._stalls.check_deadline(self._last_deadline, now):
             self._balancers.discount_stall(stalled_s, now)
         if isinstance(event, SettingsChanged):
             yield from self._configure(event.settings, now)
         else:
             self._handle(event, now)
-        self._results.log_claimed_markers(self._lease, now)
+        self._write_log.log_claimed_markers(self._lease, now)
         yield
         if self._are_checks_outdated:
             yield from self._configure(self._configured, now)
@@ -207,12 +192,12 @@ class Controller:
         is_behind |= self._are_checks_outdated
         # Verification results affect the status, but never a plan. Mark their zones as changed only
         # after planning, so that these zones are not planned again needlessly.
-        self._zones.news |= self._verifier_reported_zones
+        self._zones.changed |= self._verifier_reported_zones
         self._verifier_reported_zones.clear()
-        leads = self._lease is not None
-        if not (leads or self._settings.dry_run or self._fenced_out is not None):
+        is_leader = self._lease is not None
+        if not (is_leader or self._settings.dry_run or self._fenced_out is not None):
             self._zones.on_lease_lost()
-        self._actions += yield from self._writer.verify(leads, now)
+        self._actions += yield from self._writer.verify(is_leader, now)
         self._actions += self._log.drain()
         yield from self._publish_status(evaluated, now)
         self._zones.end_pass(now.mono)
@@ -228,16 +213,13 @@ class Controller:
         return self._last_deadline
 
     def _handle(self, event: Event, now: Now) -> None:
+        """Apply an event to the known state. `DeadlineReached` needs nothing but the pass."""
         match event:
-            case DeadlineReached():
-                pass
             case ReportArrived(report):
-                self._log.count("reports")
-                if not self._agents.add_report(report):
-                    self._log.count("reports_ignored")
-            case ZoneResultBatch(answers):
-                for answer in answers:
-                    self._handle(answer, now)
+                self._log.on_report(is_ignored=not self._agents.add_report(report))
+            case ZoneResultBatch(results):
+                for result in results:
+                    self._handle(result, now)
             case ZoneLookupEnded():
                 self._results.on_zone_lookup_ended(event, now)
             case MarkerClaimEnded():
@@ -248,23 +230,16 @@ class Controller:
                 self._results.on_zone_read(event, now)
             case WriteEnded():
                 self._results.on_write_ended(event, now)
-            case PublicationChecked(sighting):
-                self._verifier_reported_zones.add(sighting.zone)
-                self._writer.record_verification(sighting, now)
+            case PublicationChecked(verified):
+                self._verifier_reported_zones.add(verified.zone)
+                self._writer.verification.record_report(verified, now)
             case ZonesPossiblyChanged(zones):
                 self._zones.mark_possibly_changed(zones)
                 self._request_markers(zones)
             case Committed():
                 self._on_committed(event, now)
-            case CommitFailed(ticket, sentence, uncertain):
-                self._log.count("commit_failures")
-                self._log.log("state-store", f"cannot save state: {sentence}", now)
-                if not (
-                    self._discovered.on_commit_ended(ticket, now)
-                    or self._check_detector.on_commit_failed(ticket, sentence, now)
-                ):
-                    result = self._store.on_commit_failed(ticket, sentence, now, uncertain)
-                    self._on_commit_ended(result, now)
+            case CommitFailed():
+                self._on_commit_failed(event, now)
             case CommandReceived():
                 self._on_command(event, now)
             case LoopStalled():
@@ -272,19 +247,9 @@ class Controller:
             case LeaseChanged(lease):
                 self._set_lease(lease, now)
             case StateLoaded(state, guard_age_s):
-                # Log the DNS changes that the leader made, except during startup, when a member
-                # receives old changes again.
-                if self._store.loaded and self._lease is None and not self._gate.blocks_writes:
-                    self._log_peer_changes(state.checkpoint, now)
-                self._store.load(state, guard_age_s, now, force=self._lease is None)
-                self._on_state_replaced(now)
-                self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
+                self._on_state_loaded(state, guard_age_s, now)
             case EndpointsDiscovered(found):
-                if self._settings.dry_run:
-                    found = {**self._discovered.in_force, **found}
-                    self._apply_stored_discovery(found, self._check_detector.in_force, now)
-                elif self._lease is not None:
-                    self._discovered.add(found)
+                self._on_discovered(found, now)
             case MemberConfigsCompared(digest, without_cname):
                 self._writer.members_without_cname = without_cname
                 self._writer.active_configuration.set_agreed(digest)
@@ -300,27 +265,37 @@ class Controller:
         self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in names else names)
         self._on_commit_ended(result, now)
         self._discovered.on_commit_ended(ticket)
-        learned = self._check_detector.on_committed(ticket)
-        for name, sentence in islice(learned.items(), _DETECTIONS_LOGGED_MAX):
-            self._log.log("learned", sentence, now, lb=name)
+        self._log.on_checks_detected(self._check_detector.on_committed(ticket), now)
         self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
 
-    def _log_peer_changes(self, stored: Checkpoint, now: Now) -> None:
-        """Log the DNS changes that another instance made, as derived from its checkpoint."""
-        why = "applied by the leader"
-        changes = list(changes_between(self._store.checkpoint, stored, now.wall, why))
-        for change in changes[:_CHANGES_LOGGED_MAX]:
-            self._log.log("elsewhere", change_event(change.key, change.reason), now, id=change.id)
-        if (more := len(changes) - _CHANGES_LOGGED_MAX) > 0:
-            text = f"{explanations.plural(more, 'more change')} applied by the leader"
-            self._log.log("elsewhere", text, now)
+    def _on_commit_failed(self, event: CommitFailed, now: Now) -> None:
+        """Pass a failed commit to the component that proposed it."""
+        ticket, error = event.ticket, event.sentence
+        self._log.on_commit_failed(error, now)
+        if not (
+            self._discovered.on_commit_ended(ticket, now)
+            or self._check_detector.on_commit_failed(ticket, error, now)
+        ):
+            result = self._store.on_commit_failed(ticket, error, now, event.uncertain)
+            self._on_commit_ended(result, now)
 
-    def _log_clock_step(self, now: Now) -> None:
-        """Log a step of the wall clock, if there was one."""
-        if jump_s := self._store.ends.detect_clock_step(now):
-            where = "forward" if jump_s > 0 else "back"
-            text = f"the system clock jumped {abs(jump_s):.0f} s {where}"
-            self._log.log("clock", text, now)
+    def _on_state_loaded(self, state: StoredState, guard_age_s: float, now: Now) -> None:
+        """Adopt a state that was read from the store."""
+        # Log the DNS changes that the leader made, except during startup, when a member receives
+        # old changes again.
+        if self._store.loaded and self._lease is None and not self._gate.blocks_writes:
+            self._log.on_peer_checkpoint(self._store.checkpoint, state.checkpoint, now)
+        self._store.load(state, guard_age_s, now, force=self._lease is None)
+        self._on_state_replaced(now)
+        self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
+
+    def _on_discovered(self, found: DiscoveredTargets, now: Now) -> None:
+        """Queue discovery results for storing; a dry run uses them at once."""
+        if self._settings.dry_run:
+            found = {**self._discovered.active, **found}
+            self._apply_stored_discovery(found, self._check_detector.active, now)
+        elif self._lease is not None:
+            self._discovered.add(found)
 
     def _on_stall(self, event: LoopStalled, now: Now) -> None:
         """Handle a stall of the event loop, by excluding its duration from the `down-after` timers.
@@ -328,7 +303,8 @@ class Controller:
         After a long stall, withdrawals are also blocked until the agents have checked all endpoints
         again.
         """
-        self._balancers.discount_stall(self._stalls.record_stall(event.stalled_s, now), now)
+        self._log.on_stall(event.stalled_s, now)
+        self._balancers.discount_stall(self._stalls.record_stall(event.stalled_s), now)
         if event.stalled_s >= LONG_STALL_S and not self._gate.is_waiting:
             self._agents.discard_rounds()
             self._gate.on_stall(min(event.ended_mono, now.mono))
@@ -376,40 +352,29 @@ class Controller:
                 )
             accepted = accept_in_order(command, self._command_context(), self._lease.token, now)
         except CommandRefused as e:
-            text = f"refused '{command.kind}' from {command.by}: {e}"
-            self._log.log("refused", text, now)
+            self._log.on_command_refused(command, e, now)
             self._actions.append(RespondToCommand(event.ticket, False, str(e)))
             return
         if accepted.changes or accepted.forget or accepted.record:
-            flapped = (self._balancers.by_name[name] for name in self._balancers.flapped)
-            commit = self._store.propose_command(event.ticket, command, accepted, flapped, now)
+            flaps = flap_history(self._balancers, now)
+            commit = self._store.propose_command(event.ticket, command, accepted, flaps, now)
             self._actions.append(commit)
         else:
             self._finish_command(CommandResult(event.ticket, command, accepted, None), now)
 
     def _finish_command(self, result: CommandResult, now: Now) -> None:
         """Respond to a command and log its outcome; if it succeeded, apply its other effects."""
-        command, accepted, answer = result.command, result.accepted, _command_response(result)
-        self._actions.append(answer)
-        if not answer.ok:
-            kind = "unconfirmed" if result.uncertain else "refused"
-            words = " ".join((command.kind, *command.subjects))
-            outcome = "may not have been saved" if result.uncertain else "failed and had no effect"
-            text = f'the command "{words}" from {command.by} {outcome}: {result.error}'
-            self._log.log(kind, text, now)
+        self._actions.append(build_response(result))
+        self._log.on_command_ended(result, now)
+        if result.error is not None:
             return
-        text = f"{command.by} ran {command.kind}: {accepted.sentence}"
-        # A short outcome already names the command, unless there was nothing to do.
-        is_short = command.kind not in ("release", "learn") and "; " not in accepted.sentence
-        if is_short and (accepted.changes or accepted.reread):
-            text = f"{accepted.sentence} (by {command.by})"
-        self._log.log("command", text, now, reason=command.reason, by=command.by)
+        command, accepted = result.command, result.accepted
         if accepted.reread:
             self._zones.reread(accepted.reread)
-            self._writer.reset_repair_backoff(accepted.reread)
+            self._writer.planner.rewrites.reset(accepted.reread)
         if command.kind == "release":
-            given_up = (*self._released_names, *accepted.lbs, *accepted.forget)
-            self._released_names = given_up[-_RELEASED_NAMES_MAX:]
+            released = (*self._released_names, *accepted.lbs, *accepted.forget)
+            self._released_names = released[-_RELEASED_NAMES_MAX:]
         if accepted.forget:
             decisions = self._store.decisions
             for key in [k for k in decisions.owned if k.name in accepted.forget]:
@@ -421,10 +386,10 @@ class Controller:
             balancers=self._balancers.by_name,
             zones=frozenset(self._zones.by_name),
             operator=self._store.operator,
-            held=self._writer.history.held,
+            held=self._writer.queue.held,
             owned=self._store.decisions.owned,
-            in_force_with=self._writer.active_configuration.after_approving,
-            given_up=self._released_names,
+            active_config_with=self._writer.active_configuration.after_approving,
+            released=self._released_names,
             settings=self._settings,
         )
 
@@ -442,10 +407,12 @@ class Controller:
 
     # ---------------------------------------------------------- configuration, state and lease
 
-    def _apply_stored_discovery(self, found: DiscoveredTargets, ways: AutoChecks, now: Now) -> None:
+    def _apply_stored_discovery(
+        self, found: DiscoveredTargets, checks: AutoChecks, now: Now
+    ) -> None:
         """Put the stored discovered endpoints and auto-detected checks into effect."""
-        are_found, are_learned = self._discovered.adopt(found), self._check_detector.adopt(ways)
-        if are_found or are_learned:
+        are_found, are_detected = self._discovered.adopt(found), self._check_detector.adopt(checks)
+        if are_found or are_detected:
             lbs = self._configured.loadbalancers
             if any((lb.places and are_found) or lb.visits.servers for lb in lbs):
                 run_to_completion(self._configure(self._configured, now))
@@ -457,28 +424,28 @@ class Controller:
         self._check_detector.detect(self._balancers.by_name, evaluated, self._agents.details(), now)
         if self._settings.dry_run:
             self._apply_stored_discovery(
-                self._discovered.in_force, self._check_detector.take_for_dry_run(), now
+                self._discovered.active, self._check_detector.take_for_dry_run(), now
             )
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
         """Apply new settings to all components, and queue the affected load balancers."""
         self._configured, before = settings, self._settings
-        self._store.decisions.use_locations(settings, leads=self._lease is not None)
+        self._store.decisions.use_locations(settings, is_leader=self._lease is not None)
         named = self._store.decisions.settings
         if named.naming:
             self._actions.append(UseNames(named))
-        settings = named.with_discovered(self._discovered.in_force, self._check_detector.in_force)
+        settings = named.with_discovered(self._discovered.active, self._check_detector.active)
         settings = with_removed_endpoints(settings, before, self._store.owned_addresses)
         self._settings = settings
-        self._actions.append(UseEndpoints(settings, self._discovered.in_force))
+        self._actions.append(UseEndpoints(settings, self._discovered.active))
         moved = self._zones.configure(settings)
         self._gate.start(now)
         self._agents.configure(settings)
         self._check_detector.configure(settings)
         if not (is_alike := _without_load_balancers(settings) == _without_load_balancers(before)):
-            self._zones.news.update(self._zones.by_name)
+            self._zones.changed.update(self._zones.by_name)
         yield from self._balancers.rebuild(settings, is_alike=is_alike)
-        self._writer.configure(settings, leads=self._lease is not None)
+        self._writer.configure(settings, is_leader=self._lease is not None)
         self._balancers.evaluate_soon(self._store.use_settings(settings))
         self._balancers.restore_flaps(now)
         yield
@@ -507,7 +474,7 @@ class Controller:
                 ours.add(key.name)
                 if key.name not in self._zones.of_owner:
                     self._zones.assign_name(key.name, owned.zone)
-        left = self._relocation.left_behind.items()
+        left = self._relocation.listed_names.items()
         left_here = {name for name, zone in left if self._zones.may_be_in(name, zone)}
         self._zones.track_names(self._balancers.by_name.keys() | ours | left_here)
         for name, balancer in self._balancers.by_name.items():
@@ -538,9 +505,9 @@ class Controller:
             if held is not None:
                 self._writer.on_lease_lost()
                 self._discovered.on_lease_lost()
-                self._zones.news.update(self._zones.by_name)
+                self._zones.changed.update(self._zones.by_name)
                 self._publish_monitor_list()
-                self._log.log("lease", explanations.describe_lease_end(held, self._settings), now)
+                self._log.on_lease_lost(held, self._settings, now)
             return
         if held is not None and held.token == lease.token:
             return
@@ -548,11 +515,9 @@ class Controller:
         self._zones.invalidate(self._zones.by_name, lease.clean_start, now.mono)
         self._store.on_lease_acquired(now)
         self._on_state_replaced(now)
-        has_pauses = bool(self._store.operator.pauses)
-        text = explanations.describe_lease_start(lease, self._settings, has_pauses=has_pauses)
-        self._log.log("lease", text, now)
+        self._log.on_lease_acquired(lease, self._settings, bool(self._store.operator.pauses), now)
 
-    def _stop_writing_if_fenced(self, failure: Failure, now: Now) -> None:
+    def _stop_if_fenced(self, failure: Failure, now: Now) -> None:
         """Stop writing if the failure shows that another writer holds a zone's ownership marker.
 
         Nothing more is written under this token, even before the elector has released the lease.
@@ -567,18 +532,18 @@ class Controller:
 
     def _plan(self, evaluated: list[str], now: Now) -> Generator[None, None, bool]:
         """Request the reads, commits and writes that are due, and return whether work is left."""
-        leads, is_behind = self._lease is not None, bool(self._balancers.queue)
-        if not self._store.is_ready or not (leads or self._settings.dry_run):
+        is_leader, is_behind = self._lease is not None, bool(self._balancers.queue)
+        if not self._store.is_ready or not (is_leader or self._settings.dry_run):
             return is_behind
         if self._settings.providers:
-            self._actions += self._relocation.due_marker_reads(leads, now)
+            self._actions += self._relocation.due_marker_reads(is_leader, now)
             token = None if self._lease is None else self._lease.token
             self._actions += self._zones.due_requests(token, now, self._store.operator.pauses)
             yield
-            context = self._context(now)
-            self._actions += yield from self._writer.plan(evaluated, self._balancers.queue, context)
-            is_behind |= self._writer.has_pending_work or bool(self._zones.to_ask)
-        if leads:
+            self._actions += yield from self._writer.plan(evaluated, self._context(now))
+            self._write_log.log_held(self._writer.queue.held, now)
+            is_behind |= self._writer.has_pending_work or bool(self._zones.to_request)
+        if is_leader:
             self._actions += self._discovered.propose(self._configured, self._store, now)
             self._actions += self._check_detector.propose(self._store, now)
             operator, guard = self._store.operator, self._store.decisions.guard
@@ -589,14 +554,7 @@ class Controller:
         return is_behind
 
     def _context(self, now: Now) -> PassContext:
-        return PassContext(
-            self._settings,
-            self._balancers.by_name,
-            self._balancers.flapped,
-            self._lease,
-            self._gate,
-            now,
-        )
+        return PassContext(self._settings, self._balancers.by_name, self._lease, self._gate, now)
 
     def _publish_status(self, evaluated: list[str], now: Now) -> Iterator[None]:
         status = yield from self._status.build(
@@ -624,7 +582,8 @@ class Controller:
             self._status.next_due(now),
         ]
         if self._lease is not None:
-            due += [self._writer.due_mono, self._store.next_due(now)]
+            due += [self._writer.queue.due.soonest, self._writer.verification.due_mono]
+            due.append(self._store.next_due(now))
         # Ignore due times that are not in the future. This pass has already handled them, so waking
         # up again at once would achieve nothing.
         soonest = min((at for at in due if at is not None and at > now.mono), default=float("inf"))
@@ -633,13 +592,3 @@ class Controller:
 
 def _without_load_balancers(settings: Settings) -> Settings:
     return replace(settings, loadbalancers=(), digest="")
-
-
-def _command_response(result: CommandResult) -> RespondToCommand:
-    """Build the response to a command that succeeded, failed or has an unknown outcome."""
-    ticket, _, accepted, error, uncertain = result
-    if error is not None and uncertain:
-        return RespondToCommand(ticket, False, error, uncertain=True)
-    if error is not None:
-        return RespondToCommand(ticket, False, f"command failed, nothing was changed: {error}")
-    return RespondToCommand(ticket, True, accepted.sentence, accepted.lbs, accepted.addresses)

@@ -153,7 +153,7 @@ class WriteEnded:
 class PublicationChecked:
     """Event: the verifier reports which changes a zone's name servers return, and which lag."""
 
-    sighting: VerificationReport
+    report: VerificationReport
 
 
 ZoneResult = (
@@ -169,7 +169,7 @@ After a large change, thousands can arrive at once.
 class ZoneResultBatch:
     """Event: a batch of zone results, in order of arrival, to be handled in one pass."""
 
-    answers: tuple[ZoneResult, ...]
+    results: tuple[ZoneResult, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -134,11 +134,11 @@ class ReconstructedState:
                 self._lease = lease
                 if lease is None:
                     self._verification_reports.clear()
-            case PublicationChecked(sighting):
-                self._verification_reports[sighting.zone] = sighting
-            case ZoneResultBatch(answers):
-                seen = (one.sighting for one in answers if isinstance(one, PublicationChecked))
-                self._verification_reports.update((sighting.zone, sighting) for sighting in seen)
+            case PublicationChecked(verified):
+                self._verification_reports[verified.zone] = verified
+            case ZoneResultBatch(results):
+                seen = (one.report for one in results if isinstance(one, PublicationChecked))
+                self._verification_reports.update((verified.zone, verified) for verified in seen)
             case ReportArrived(report):
                 self.reports[report.agent] = report
             case StateLoaded(state, guard_age_s):
@@ -206,7 +206,7 @@ class ReconstructedState:
             monitors=settings.monitors,
             loadbalancers=views,
             agents=tuple(map(self._agent, self._agents)),
-            zones={name: _zone(sighting) for name, sighting in self._verification_reports.items()},
+            zones={name: _zone(verified) for name, verified in self._verification_reports.items()},
             changes=tuple(reversed(self._changes.values())),
             lease=self._lease,
             gate=self._gate,
@@ -283,11 +283,11 @@ class ReconstructedState:
         return tuple(value for one in ours if one is not None for value in one.values)
 
 
-def _zone(sighting: VerificationReport) -> ZoneView:
+def _zone(verified: VerificationReport) -> ZoneView:
     """Build a zone's status from a verification report.
 
     Only the name servers' responses are filled in, because the journal does not record the other
     fields.
     """
-    answered = dict(sighting.answered)
-    return ZoneView(sighting.zone, None, None, False, 0, None, None, answered=answered)
+    answered = dict(verified.answered)
+    return ZoneView(verified.zone, None, None, False, 0, None, None, answered=answered)

@@ -117,8 +117,8 @@ class Walk(SlowWorld):
             assert self.records.get(key) == held, f"{key} was touched"
         for zone in self.controller._zones.by_name.values():
             assert len(zone.outstanding) <= 2
-        ledger = self.controller._writer.history
-        assert len(ledger._born) <= 100
+        ledger = self.controller._history
+        assert len(ledger._created_wall) <= 100
         assert len(ledger.failures) <= 100
         assert {key.name for key in self.state.checkpoint.owned} <= self.ever
 
@@ -275,7 +275,7 @@ class Walk(SlowWorld):
         assert not self.state.operator.dropped
         assert not self.open_commands
         writer, store = self.controller._writer, self.controller._store
-        assert not writer._approvals
+        assert not writer.in_flight.approvals
         assert not store._commands
         assert not store._spent_ids
         assert not self.latched()

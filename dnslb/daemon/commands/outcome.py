@@ -16,7 +16,7 @@ from dnslb.api.text import plural
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.status.alerts.changes import SINGLE_NAME_KINDS
 from dnslb.decide.status.explanations import join_limited
-from dnslb.decide.writes.write_dispatch import WRITTEN_SOON
+from dnslb.decide.status.zone_view import WRITTEN_SOON
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in
 from dnslb.model.names import longest_zone, to_qualified_name

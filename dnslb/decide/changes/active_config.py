@@ -73,9 +73,9 @@ def _configured_endpoints(lb: LoadBalancer) -> tuple[Endpoint, ...]:
 class _DigestComparison:
     """Compares one of our load balancers with its digests in the active configuration."""
 
-    def __init__(self, prints: bytes, ours: LoadBalancer) -> None:
+    def __init__(self, digests: bytes, ours: LoadBalancer) -> None:
         step = _DIGEST_BYTES
-        self._fingerprints = {prints[i : i + step] for i in range(step, len(prints), step)}
+        self._fingerprints = {digests[i : i + step] for i in range(step, len(digests), step)}
         self._checks: dict[str, list[str]] = {}
         fallback = dict.fromkeys(ours.policy.fallback, _FALLBACK_PRIORITY)
         self._priorities = {**fallback, **_priorities((*_configured_endpoints(ours), *ours.found))}
@@ -101,38 +101,34 @@ class _DigestComparison:
         return address not in self._checks or self.has_same_monitors(address)
 
 
-def _without_configuration_changes(d: RRsetDifference, prints: bytes | None) -> RRsetDifference:
+def _without_configuration_changes(d: RRsetDifference, digests: bytes | None) -> RRsetDifference:
     """Return the RRset difference ``d`` without the changes that only this instance's configuration
     causes.
 
-    ``prints`` has the load balancer's digests in the active configuration. It is None if the active
-    configuration does not have this load balancer.
+    ``digests`` has the load balancer's digests in the active configuration. It is None if that
+    does not have this load balancer.
     """
-    existing = d.existing
-    if prints is None:
-        return d._replace(wanted=d.before, ttl=existing.ttl if existing else d.ttl)
-    balancer, known = d.balancer, _DigestComparison(prints, d.balancer.lb)
+    ttl = d.existing.ttl if d.existing else d.ttl
+    if digests is None:
+        return d._replace(wanted=d.before, ttl=ttl)
+    balancer, known = d.balancer, _DigestComparison(digests, d.balancer.lb)
     ours = frozenset(a for values in (d.owned.possible_values if d.owned else ()) for a in values)
     alike = all(map(known.has_same_priority_and_monitors, balancer.desired.addresses))
 
-    def may_leave(address: str) -> bool:
+    def may_withdraw(address: str) -> bool:
         if address in balancer.operator_out or address not in ours:
             return True
-        if address in balancer.living:
-            return alike and known.has_same_priority_and_monitors(address)
-        return known.has_same_monitors(address) or (
-            alike and known.has_same_priority_and_monitors(address)
-        )
+        is_unhealthy = address not in balancer.living and known.has_same_monitors(address)
+        return is_unhealthy or (alike and known.has_same_priority_and_monitors(address))
 
-    leaving = {a for a in d.withdrawn if may_leave(a)}
-    coming = {a for a in d.wanted if a in ours or known.has_same_priority_and_monitors(a)}
-    ttl = d.owned.ttl if d.owned else existing.ttl if existing else d.ttl
-    wanted = tuple(sorted((set(d.before) - leaving) | coming))
+    withdrawn = {a for a in d.withdrawn if may_withdraw(a)}
+    added = {a for a in d.wanted if a in ours or known.has_same_priority_and_monitors(a)}
+    wanted = tuple(sorted((set(d.before) - withdrawn) | added))
     if d.key.rtype == CNAME and len(wanted) != 1:
         # A CNAME needs exactly one target, so if only half of the switch is allowed, keep the
         # current target.
         wanted = d.before
-    return d._replace(wanted=wanted, ttl=ttl)
+    return d._replace(wanted=wanted, ttl=d.owned.ttl if d.owned else ttl)
 
 
 class ActiveConfiguration:
@@ -166,7 +162,7 @@ class ActiveConfiguration:
         # Incremented whenever ``current`` or ``due`` may have changed.
         self.revision = 0
 
-    def configure(self, settings: Settings, *, leads: bool) -> None:
+    def configure(self, settings: Settings, *, is_leader: bool) -> None:
         """Use new settings, as after a reload.
 
         If this is the leader and its previous configuration of a load balancer was the active one,
@@ -185,7 +181,7 @@ class ActiveConfiguration:
             if not lb.fault
         }
         self._digested_lbs = lbs
-        if leads and self._last_basis:
+        if is_leader and self._last_basis:
             names = {*before, *self._local_digests}
             self._names_to_activate |= {
                 name for name in names if stored.get(name) == before.get(name)
@@ -235,13 +231,13 @@ class ActiveConfiguration:
         """The cluster's active configuration, or None if none is stored or this is a single
         instance.
         """
-        judged_by = self.due or self._stored
-        return judged_by if self._digest and judged_by.digest else None
+        newest = self.due or self._stored
+        return newest if self._digest and newest.digest else None
 
     def differs(self, name: str) -> bool:
         """Return whether the active configuration of this load balancer differs from ours."""
-        in_force = self.current
-        return in_force is not None and in_force.prints.get(name) != self._local_digests.get(name)
+        active = self.current
+        return active is not None and active.prints.get(name) != self._local_digests.get(name)
 
     def allowed_part(self, d: RRsetDifference) -> RRsetDifference:
         """Return the RRset difference ``d`` without the changes that need configuration approval.
@@ -249,11 +245,11 @@ class ActiveConfiguration:
         A change needs approval if it results only from this instance's configuration differing from
         the active one. If there is no such change, ``d`` itself is returned.
         """
-        in_force, name = self.current, d.balancer.lb.name
-        if in_force is None or not self.differs(name):
+        active, name = self.current, d.balancer.lb.name
+        if active is None or not self.differs(name):
             return d
-        free = _without_configuration_changes(d, in_force.prints.get(name))
-        return d if (free.wanted, free.ttl) == (d.wanted, d.ttl) else free
+        allowed = _without_configuration_changes(d, active.prints.get(name))
+        return d if (allowed.wanted, allowed.ttl) == (d.wanted, d.ttl) else allowed
 
     def after_approving(self, names: Iterable[str]) -> ConfigDigests:
         """Return what the active configuration would be if this instance's version of ``names``
@@ -263,8 +259,10 @@ class ActiveConfiguration:
 
     def _with_ours(self, base: ConfigDigests, names: set[str]) -> ConfigDigests:
         names = names - self._invalid_names
-        prints: Mapping[str, bytes] = {
+        digests: Mapping[str, bytes] = {
             **{name: one for name, one in base.prints.items() if name not in names},
             **{name: self._local_digests[name] for name in names & self._local_digests.keys()},
         }
-        return ConfigDigests(self._digest if prints == self._local_digests else base.digest, prints)
+        return ConfigDigests(
+            self._digest if digests == self._local_digests else base.digest, digests
+        )

@@ -16,12 +16,12 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from dnslb.decide.commands.operator_commands import (
-    AcceptedCommand,
     CommandContext,
     affected_by,
     selects_override,
     validate_command,
 )
+from dnslb.decide.state.store_client import AcceptedCommand
 from dnslb.errors import CommandRefused
 from dnslb.model.command_stamp import Stamp, lease_id
 from dnslb.model.current_time import Now
@@ -54,23 +54,23 @@ class _Effect(NamedTuple):
 
 
 def accept_in_order(
-    command: Command, live: CommandContext, token: FencingToken, now: Now
+    command: Command, context: CommandContext, token: FencingToken, now: Now
 ) -> AcceptedCommand:
     """Validate a command against the state and the commands that were issued after it.
 
     ``token`` is that of the current lease. No other command may be waiting for its commit. Raises
     `CommandRefused`.
     """
-    stamp, operator = command.stamp, live.operator
+    stamp, operator = command.stamp, context.operator
     if stamp is None or command.kind == "sync":
-        return validate_command(command, live, now)
+        return validate_command(command, context, now)
     identity = (command.id, command.kind, command.subjects, command.lb)
     if command.id and any((r.id, r.kind, r.subjects, r.lb) == identity for r in operator.history):
         sentence = f"{_words(command)} was applied"
-        return AcceptedCommand((), sentence, *affected_by(command, live))
-    accepted = validate_command(command, live, now)
+        return AcceptedCommand((), sentence, *affected_by(command, context))
+    accepted = validate_command(command, context, now)
     effects = [*_effects(command, accepted, operator)]
-    settled = _settled_later(command, stamp, effects, live, lease_id(token))
+    settled = _settled_later(command, stamp, effects, context, lease_id(token))
     if settled and len(settled) == len(effects):
         sentence = f"{_words(command)} is already in effect; its reason and expiry are unchanged"
         return replace(accepted, changes=(), sentence=sentence)
@@ -82,31 +82,31 @@ def accept_in_order(
 
 
 def _settled_later(
-    command: Command, stamp: Stamp, effects: list[_Effect], live: CommandContext, lease: str
+    command: Command, stamp: Stamp, effects: list[_Effect], context: CommandContext, lease: str
 ) -> list[_Effect]:
     """Return the effects that a later command has already brought about.
 
     Raises `CommandRefused` if a later command asked for something else, or may have done so.
     """
-    history = live.operator.history
+    history = context.operator.history
     if history and stamp.revision < history[0].revision - 1:
         if any(effect.is_change for effect in effects):
+            count = context.operator.revision - stamp.revision
             raise CommandRefused(
-                f"{_words(command)} may be superseded: {live.operator.revision - stamp.revision} "
-                "commands have run since it was issued. Check dnslbctl overrides, and run it "
-                "again if it is still needed"
+                f"{_words(command)} may be superseded: {count} commands have run since it was "
+                "issued. Check dnslbctl overrides, and run it again if it is still needed"
             )
         return effects
     later = [one for one in reversed(history) if _is_later(one, stamp, lease)]
     settled = []
     for effect in effects:
-        rival = next((one for one in later if _covers(one, command, effect, live)), None)
-        if rival is None:
+        superseding = next((one for one in later if _covers(one, command, effect, context)), None)
+        if superseding is None:
             continue
         if effect.is_change:
             raise CommandRefused(
-                f"{_words(command)} is superseded by a later command ({_words(rival)}, by "
-                f"{rival.by}), so nothing was changed; run it again if it is still needed"
+                f"{_words(command)} is superseded by a later command ({_words(superseding)}, by "
+                f"{superseding.by}), so nothing was changed; run it again if it is still needed"
             )
         settled.append(effect)
     return settled
@@ -141,13 +141,15 @@ def _effects(
                 yield _Effect(name, name not in state.deletions)
 
 
-def _covers(later: CommandRecord, command: Command, effect: _Effect, live: CommandContext) -> bool:
+def _covers(
+    later: CommandRecord, command: Command, effect: _Effect, context: CommandContext
+) -> bool:
     """Return whether ``later`` decided the entry that ``command`` would set or remove."""
     if command.kind in ("approve", "drop"):
         return effect.subject in later.held_ids
     if command.kind in _OVERRIDE_KINDS:
         return later.kind in _OVERRIDE_KINDS and selects_override(
-            later.subjects[0], later.lb, (effect.lb, effect.subject), live
+            later.subjects[0], later.lb, (effect.lb, effect.subject), context
         )
     if later.kind not in (("release",) if command.kind == "release" else ("pause", "resume")):
         return False

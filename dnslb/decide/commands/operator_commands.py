@@ -10,11 +10,14 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
+from dnslb.api.text import is_or_are, join_limited, plural
 from dnslb.compat.address_override_encoding import encode_subject
 from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.selection.balancer import Balancer, find_override, find_pause
 from dnslb.decide.state.later_name_overrides import override_key
 from dnslb.decide.state.new_provider_overrides import providers_by_name
+from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
 from dnslb.decide.status import explanations
 from dnslb.errors import CommandRefused, InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
@@ -30,7 +33,6 @@ from dnslb.model.operator_commands import (
     ClearOverrides,
     ClearPauses,
     Command,
-    CommandRecord,
     Cordon,
     OperatorState,
     Override,
@@ -67,82 +69,59 @@ class CommandContext:
     operator: OperatorState
     held: Mapping[str, HeldChange]
     owned: Mapping[RRsetKey, OwnedRRset]
-    in_force_with: Callable[[Iterable[str]], ConfigDigests]
+    active_config_with: Callable[[Iterable[str]], ConfigDigests]
     """A function that returns what the active configuration would be if the operator approved this
     instance's configuration for the given load balancers.
     """
-    given_up: Iterable[str]
+    released: Iterable[str]
     """The names that were released earlier."""
     settings: Settings
 
-    def resolve_names(self, said: str, names: Iterable[str]) -> list[str]:
-        """Return those of ``names`` that the operator's input ``said`` refers to.
+    def resolve_names(self, typed: str, names: Iterable[str]) -> list[str]:
+        """Return those of ``names`` that the operator's input ``typed`` refers to.
 
         A name without a provider suffix matches that name at every provider.
         """
-        plain = plain_name(said)
+        plain = plain_name(typed)
         alike = (name for name in names if plain_name(name) == plain)
-        return sorted(name for name in alike if said in self._spellings(name))
+        return sorted(name for name in alike if typed in self._spellings(name))
 
     def _spellings(self, name: str) -> tuple[str, ...]:
         return name_spellings(name, self.settings.provider_of(name).name)
 
 
-@dataclass(frozen=True, slots=True)
-class AcceptedCommand:
-    """A validated command: the state changes to commit, and the response once they are durable."""
-
-    changes: tuple[StateChange, ...]
-    sentence: str
-    lbs: tuple[str, ...] = ()
-    """The load balancers that the command affects."""
-    addresses: tuple[str, ...] = ()
-    """The addresses that the command affects."""
-    forget: tuple[str, ...] = ()
-    """The names that dnslb stops owning."""
-    reread: frozenset[str] = frozenset()
-    """The zones that must be read from the provider again.
-
-    A DNS name stands for the zone that contains it.
-    """
-    held_ids: tuple[str, ...] = ()
-    """The held changes that the command approves or rejects."""
-    record: CommandRecord | None = None
-    """The entry for the command history, which is committed with ``changes``."""
-
-
-def validate_command(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
+def validate_command(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     """Validate a command and return its effects, or raise `CommandRefused` with the reason."""
     try:
-        return _dispatch_command(command, live, now)
+        return _dispatch_command(command, context, now)
     except InvalidValue as e:
         raise CommandRefused(str(e)) from e
 
 
-def _dispatch_command(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
+def _dispatch_command(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     if len(command.reason) > _REASON_LENGTH_MAX:
         raise CommandRefused(f"the reason is longer than {_REASON_LENGTH_MAX} characters")
     if command.expires_wall is not None and command.expires_wall <= now.wall:
         raise CommandRefused("the expiry time is in the past")
     match command.kind:
         case "drain" | "force-up" | "force-down":
-            return _override(command, command.kind, live, now)
+            return _override(command, command.kind, context, now)
         case "clear":
-            return _clear(command, live)
+            return _clear(command, context)
         case "pause":
-            return _pause(command, live, now)
+            return _pause(command, context, now)
         case "resume":
-            return _resume(command, live)
+            return _resume(command, context)
         case "approve":
-            return _approve(command, live, now)
+            return _approve(command, context, now)
         case "drop":
-            return _drop(command, live, now)
+            return _drop(command, context, now)
         case "release":
-            return _release(command, live, now)
+            return _release(command, context, now)
         case "sync":
-            return _sync(command, live)
+            return _sync(command, context)
         case "learn":
-            return _learn(command, live)
+            return _learn(command, context)
 
 
 def _require_one_argument(command: Command, expected: str) -> str:
@@ -163,11 +142,11 @@ def _expiry_suffix(command: Command) -> str:
     return "" if wall is None else f" until {explanations.format_time(wall)}"
 
 
-def _resolve_load_balancers(subject: str, live: CommandContext) -> list[str]:
+def _resolve_load_balancers(subject: str, context: CommandContext) -> list[str]:
     """Return the load balancers that ``subject`` names; refuse the command if there are none."""
     name = to_qualified_name(subject)
-    if not (found := live.resolve_names(name, live.balancers)):
-        _refuse_partial_name(name, live.balancers)
+    if not (found := context.resolve_names(name, context.balancers)):
+        _refuse_partial_name(name, context.balancers)
         raise CommandRefused(f"unknown load balancer {name}; see dnslbctl endpoints")
     return found
 
@@ -178,18 +157,18 @@ def _refuse_partial_name(name: str, known: Iterable[str]) -> None:
         raise CommandRefused(f"this command requires the full name; did you mean {full}?")
 
 
-def _resolve_endpoints(command: Command, live: CommandContext) -> list[Target]:
+def _resolve_endpoints(command: Command, context: CommandContext) -> list[Target]:
     """Return the endpoints that the command names, in all load balancers or in that of ``--lb``."""
     wanted = _require_one_argument(command, "exactly one endpoint")
-    called = normalize_selector(wanted)
-    lbs = live.balancers
+    selector = normalize_selector(wanted)
+    lbs = context.balancers
     if command.lb is not None:
-        lbs = {name: lbs[name] for name in _resolve_load_balancers(command.lb, live)}
+        lbs = {name: lbs[name] for name in _resolve_load_balancers(command.lb, context)}
     found = [
         (balancer, endpoint)
         for _, balancer in sorted(lbs.items())
         for endpoint in balancer.lb.endpoints
-        if endpoint.matches_selector(called)
+        if endpoint.matches_selector(selector)
     ]
     if not found:
         where = f" in {command.lb}" if command.lb else ""
@@ -198,44 +177,44 @@ def _resolve_endpoints(command: Command, live: CommandContext) -> list[Target]:
 
 
 def _override(
-    command: Command, kind: OverrideKind, live: CommandContext, now: Now
+    command: Command, kind: OverrideKind, context: CommandContext, now: Now
 ) -> AcceptedCommand:
     _require_reason(command)
-    found = _resolve_endpoints(command, live)
+    found = _resolve_endpoints(command, context)
     if (site := site_in(command.subjects[0])) is not None:
-        return _override_site(command, kind, site, found, live, now)
-    if len(live.operator.overrides) + len(found) > _OVERRIDES_MAX:
+        return _override_site(command, kind, site, found, context, now)
+    if len(context.operator.overrides) + len(found) > _OVERRIDES_MAX:
         raise CommandRefused(f"too many overrides (limit {_OVERRIDES_MAX}); clear some first")
     if kind == "drain":
-        _check_drains(found, command.insist, live)
-    called = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in found)
-    overrides = _spreading(_build_overrides(command, kind, called, live, now), command, found)
-    labels = _label_endpoints(called, live)
+        _check_drains(found, command.insist, context)
+    selector = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in found)
+    overrides = _spreading(_build_overrides(command, kind, selector, context, now), command, found)
+    labels = _label_endpoints(selector, context)
     sentence = (
-        f"{explanations.join_limited(labels)} {explanations.is_or_are(labels)} "
+        f"{join_limited(labels)} {is_or_are(labels)} "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
-        f"{_replacement_suffix(overrides, live)}"
+        f"{_replacement_suffix(overrides, context)}"
     )
     return AcceptedCommand(
         (SetOverrides(overrides),), sentence, *_affected_names_and_addresses(found)
     )
 
 
-def _label_endpoints(keys: Iterable[tuple[str, str]], live: CommandContext) -> list[str]:
+def _label_endpoints(keys: Iterable[tuple[str, str]], context: CommandContext) -> list[str]:
     """Return ``ENDPOINT in NAME and NAME`` for each endpoint in these override keys."""
     names: dict[str, list[str]] = {}
     for lb, subject in keys:
-        names.setdefault(live.settings.display_name(lb, subject), []).append(lb)
+        names.setdefault(context.settings.display_name(lb, subject), []).append(lb)
     return [
-        f"{label} in {' and '.join(lbs) if len(lbs) == 2 else explanations.join_limited(lbs)}"
+        f"{label} in {' and '.join(lbs) if len(lbs) == 2 else join_limited(lbs)}"
         for label, lbs in names.items()
     ]
 
 
-def _replacement_suffix(overrides: Iterable[Override], live: CommandContext) -> str:
+def _replacement_suffix(overrides: Iterable[Override], context: CommandContext) -> str:
     """Return a note if an override replaces one of another kind, or adds or removes an expiry."""
     for new in overrides:
-        old = live.operator.overrides.get((new.lb, new.endpoint))
+        old = context.operator.overrides.get((new.lb, new.endpoint))
         if old is None:
             continue
         if old.kind != new.kind or (old.expires_wall is None) != (new.expires_wall is None):
@@ -250,7 +229,7 @@ def _build_overrides(
     command: Command,
     kind: OverrideKind,
     keys: Collection[tuple[str, str]],
-    live: CommandContext,
+    context: CommandContext,
     now: Now,
 ) -> tuple[Override, ...]:
     """Build an override for each (load balancer, endpoint or site) pair in ``keys``.
@@ -259,7 +238,7 @@ def _build_overrides(
     can inherit the override.
     """
     reason, until = _require_reason(command), command.expires_wall
-    found = providers_by_name(live.settings, (lb for lb, _ in keys))
+    found = providers_by_name(context.settings, (lb for lb, _ in keys))
     providers = {name: tuple(sorted(present)) for name, present in found.items()}
     return tuple(
         Override(lb, subject, kind, reason, command.by, now.wall, until, providers[plain_name(lb)])
@@ -284,7 +263,7 @@ def _override_site(
     kind: OverrideKind,
     site: str,
     found: list[Target],
-    live: CommandContext,
+    context: CommandContext,
     now: Now,
 ) -> AcceptedCommand:
     """Create one override for all endpoints of a site, including those configured later."""
@@ -299,26 +278,21 @@ def _override_site(
         ]
         if few:
             raise CommandRefused(
-                f"{explanations.join_limited(few)} would have fewer healthy addresses than "
+                f"{join_limited(few)} would have fewer healthy addresses than "
                 "min-published; use --yes to drain the site anyway"
             )
     keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
-    orders = _build_overrides(command, kind, keys, live, now)
-    size = (
-        f"{explanations.plural(len(found), 'endpoint')} in "
-        f"{explanations.plural(len(leaving), 'load balancer')}"
-    )
-    where = f" in {explanations.join_limited(lbs)}" if lbs else ""
+    orders = _build_overrides(command, kind, keys, context, now)
+    size = f"{plural(len(found), 'endpoint')} in {plural(len(leaving), 'load balancer')}"
+    where = f" in {join_limited(lbs)}" if lbs else ""
     sentence = (
         f"site {site}{where} ({size}) is "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
-        f"{_replacement_suffix(orders, live)}"
+        f"{_replacement_suffix(orders, context)}"
     )
     stay = [b.lb.name for b, addresses in leaving if b.living and b.living <= addresses]
     if kind == "drain" and stay:
-        sentence += (
-            f"; its addresses stay in DNS for {explanations.join_limited(stay)} as a last resort"
-        )
+        sentence += f"; its addresses stay in DNS for {join_limited(stay)} as a last resort"
     return AcceptedCommand((SetOverrides(orders),), sentence, *_affected_names_and_addresses(found))
 
 
@@ -336,27 +310,29 @@ def _affected_names_and_addresses(found: list[Target]) -> tuple[tuple[str, ...],
     return lbs, tuple(dict.fromkeys(e.address for _, e in found))
 
 
-def affected_by(command: Command, live: CommandContext) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def affected_by(
+    command: Command, context: CommandContext
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the configured load balancers and addresses that an endpoint command names."""
     if command.kind in ("drain", "force-up", "force-down", "clear"):
         with contextlib.suppress(CommandRefused):
-            return _affected_names_and_addresses(_resolve_endpoints(command, live))
+            return _affected_names_and_addresses(_resolve_endpoints(command, context))
     return (), ()
 
 
 def selects_override(
-    selector: str, lb: str | None, key: tuple[str, str], live: CommandContext
+    selector: str, lb: str | None, key: tuple[str, str], context: CommandContext
 ) -> bool:
     """Return whether a command's endpoint or site and its ``--lb`` select the override ``key``."""
-    (name, subject), called = key, normalize_selector(selector)
-    if lb is not None and not live.resolve_names(to_qualified_name(lb), [name]):
+    (name, subject), selector = key, normalize_selector(selector)
+    if lb is not None and not context.resolve_names(to_qualified_name(lb), [name]):
         return False
-    if site_in(called) is not None or site_in(subject) is not None:
-        return called == subject
-    return any(one.matches_selector(called) for one in _endpoints_of(live, name, subject))
+    if site_in(selector) is not None or site_in(subject) is not None:
+        return selector == subject
+    return any(one.matches_selector(selector) for one in _endpoints_of(context, name, subject))
 
 
-def _check_drains(found: list[Target], insist: bool, live: CommandContext) -> None:
+def _check_drains(found: list[Target], insist: bool, context: CommandContext) -> None:
     """Refuse a drain that would leave any of its load balancers with too few healthy endpoints.
 
     The error message also mentions the load balancers in which the drain would be allowed.
@@ -373,11 +349,11 @@ def _check_drains(found: list[Target], insist: bool, live: CommandContext) -> No
         return
     why = refusals[0]
     if len(possible) == 1:
-        name = live.settings.unambiguous_name(possible[0])
+        name = context.settings.unambiguous_name(possible[0])
         why += f". To drain only from {name}, add --lb {name}"
     elif possible:
-        names = [*map(live.settings.unambiguous_name, possible[:3]), *possible[3:]]
-        why += f". The drain is safe for {explanations.join_limited(names, 3)}; pick one with --lb"
+        names = [*map(context.settings.unambiguous_name, possible[:3]), *possible[3:]]
+        why += f". The drain is safe for {join_limited(names, 3)}; pick one with --lb"
     raise CommandRefused(why)
 
 
@@ -396,7 +372,7 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
         )
     if rest == "nothing":
         raise CommandRefused(
-            f"draining {explanations.join_limited(sorted(losing))} would leave {lb.name} with no "
+            f"draining {join_limited(sorted(losing))} would leave {lb.name} with no "
             "healthy endpoint; --yes cannot override this"
         )
     if rest == "few" and not insist:
@@ -407,56 +383,56 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
         )
 
 
-def _clear(command: Command, live: CommandContext) -> AcceptedCommand:
+def _clear(command: Command, context: CommandContext) -> AcceptedCommand:
     """Clear overrides, including those of endpoints that are no longer configured."""
     wanted = _require_one_argument(command, "exactly one endpoint")
-    called = normalize_selector(wanted)
+    selector = normalize_selector(wanted)
     if (site := site_in(wanted)) is not None:
-        return _clear_site(site, command, live)
+        return _clear_site(site, command, context)
     found = []
-    for name, id_ in sorted(_override_keys(command.lb, live)):
+    for name, id_ in sorted(_override_keys(command.lb, context)):
         if site_in(id_) is not None:
             continue
-        endpoints = _endpoints_of(live, name, id_)
-        if any(endpoint.matches_selector(called) for endpoint in endpoints):
+        endpoints = _endpoints_of(context, name, id_)
+        if any(endpoint.matches_selector(selector) for endpoint in endpoints):
             found.append((name, id_, endpoints[0]))
     if not found:
-        return _already_clear(command, live)
+        return _already_clear(command, context)
     keys = tuple((name, id_) for name, id_, _ in found)
-    labels = explanations.join_limited(_label_endpoints(keys, live))
+    labels = join_limited(_label_endpoints(keys, context))
     sentence = f"{'override' if len(found) == 1 else 'overrides'} cleared for {labels}"
     lbs = tuple(dict.fromkeys(name for name, _, _ in found))
     addresses = tuple(dict.fromkeys(endpoint.address for _, _, endpoint in found))
     return AcceptedCommand((ClearOverrides(keys),), sentence, lbs, addresses)
 
 
-def _override_keys(lb: str | None, live: CommandContext) -> list[tuple[str, str]]:
+def _override_keys(lb: str | None, context: CommandContext) -> list[tuple[str, str]]:
     """Return the keys of all overrides, or of those in the load balancer ``lb``."""
-    keys = live.operator.overrides
+    keys = context.operator.overrides
     if lb is None:
         return list(keys)
-    names = live.resolve_names(to_qualified_name(lb), {name for name, _ in keys})
+    names = context.resolve_names(to_qualified_name(lb), {name for name, _ in keys})
     return [key for key in keys if key[0] in names]
 
 
-def _already_clear(command: Command, live: CommandContext) -> AcceptedCommand:
+def _already_clear(command: Command, context: CommandContext) -> AcceptedCommand:
     """Accept a ``clear`` that has nothing to do, so that deployment scripts can be rerun.
 
     Raises `CommandRefused` if there is no such endpoint, or if a wider override or a cordon
     still applies to it.
     """
-    found, is_site = _resolve_endpoints(command, live), site_in(command.subjects[0]) is not None
-    spoken = dict.fromkeys(b.lb.display_names[endpoint.id] for b, endpoint in found)
-    labels = command.subjects[0] if is_site else explanations.join_limited([*spoken])
+    found, is_site = _resolve_endpoints(command, context), site_in(command.subjects[0]) is not None
+    names = dict.fromkeys(b.lb.display_names[endpoint.id] for b, endpoint in found)
+    labels = command.subjects[0] if is_site else join_limited([*names])
     where = f" in {to_qualified_name(command.lb)}" if command.lb else ""
     for balancer, endpoint in found:
-        order = find_override(live.operator, balancer.lb.name, endpoint)
-        if order is not None and order.site is not None:
-            only = f" --lb {live.settings.unambiguous_name(order.lb)}" if order.lb else ""
+        override = find_override(context.operator, balancer.lb.name, endpoint)
+        if override is not None and override.site is not None:
+            only = f" --lb {context.settings.unambiguous_name(override.lb)}" if override.lb else ""
             raise CommandRefused(
                 f"cannot clear {labels}{where} alone, because its override is site-wide: "
-                f"{order.endpoint} is {explanations.describe_override(order)}; to clear the "
-                f"whole site, run dnslbctl{only} clear {order.endpoint}"
+                f"{override.endpoint} is {explanations.describe_override(override)}; to clear the "
+                f"whole site, run dnslbctl{only} clear {override.endpoint}"
             )
         if not is_site and isinstance(cordon := balancer.override_of(endpoint.address), Cordon):
             raise CommandRefused(cordon.advice)
@@ -464,61 +440,65 @@ def _already_clear(command: Command, live: CommandContext) -> AcceptedCommand:
     return AcceptedCommand((), sentence, *_affected_names_and_addresses(found))
 
 
-def _clear_site(site: str, command: Command, live: CommandContext) -> AcceptedCommand:
+def _clear_site(site: str, command: Command, context: CommandContext) -> AcceptedCommand:
     """Clear the overrides of a site; overrides of its individual endpoints stay."""
     subject = to_subject(site)
-    keys = tuple(key for key in _override_keys(command.lb, live) if key[1] == subject)
+    keys = tuple(key for key in _override_keys(command.lb, context) if key[1] == subject)
     if not keys:
-        return _already_clear(command, live)
+        return _already_clear(command, context)
     names = {name for name, _ in keys}
     found = [
         (balancer, endpoint)
-        for name, balancer in sorted(live.balancers.items())
+        for name, balancer in sorted(context.balancers.items())
         for endpoint in balancer.lb.endpoints
         if endpoint.site == site and not names.isdisjoint((ANY_SCOPE, name))
     ]
-    where = "" if ANY_SCOPE in names else f" in {explanations.join_limited(sorted(names))}"
+    where = "" if ANY_SCOPE in names else f" in {join_limited(sorted(names))}"
     sentence = f"override cleared for site {site}{where}"
     return AcceptedCommand((ClearOverrides(keys),), sentence, *_affected_names_and_addresses(found))
 
 
-def _endpoints_of(live: CommandContext, lb: str, id_: str) -> list[Endpoint]:
+def _endpoints_of(context: CommandContext, lb: str, id_: str) -> list[Endpoint]:
     """Return the endpoints that an override's endpoint id or address stands for.
 
     If none is configured any more, one is reconstructed from ``id_``.
     """
-    balancer = live.balancers.get(lb)
+    balancer = context.balancers.get(lb)
     endpoints = balancer.lb.endpoints if balancer is not None else ()
     found = [one for one in endpoints if id_ in (one.id, one.address)]
     return found or [Endpoint.from_id(encode_subject(id_))]
 
 
-def _pause_scope(command: Command, live: CommandContext) -> str:
+def _pause_scope(command: Command, context: CommandContext) -> str:
     if not command.subjects:
         return ANY_SCOPE
     if len(command.subjects) != 1:
         raise CommandRefused(
             "expected one load balancer or zone, or no argument to pause everything"
         )
-    _resolve_names_and_zones(command.subjects[0], live)
+    _resolve_names_and_zones(command.subjects[0], context)
     return to_qualified_name(command.subjects[0])
 
 
-def _sync(command: Command, live: CommandContext) -> AcceptedCommand:
+def _sync(command: Command, context: CommandContext) -> AcceptedCommand:
     names = sorted(
-        {name for subject in command.subjects for name in _resolve_names_and_zones(subject, live)}
+        {
+            name
+            for subject in command.subjects
+            for name in _resolve_names_and_zones(subject, context)
+        }
     )
-    what = explanations.join_limited(names)
+    what = join_limited(names)
     if not names:
-        names, what = [*live.balancers, *live.zones], "all zones"
+        names, what = [*context.balancers, *context.zones], "all zones"
     return AcceptedCommand((), f"requested a sync of {what}", reread=frozenset(names))
 
 
-def _learn(command: Command, live: CommandContext) -> AcceptedCommand:
+def _learn(command: Command, context: CommandContext) -> AcceptedCommand:
     """Discard a name's auto-detected check, so that it is detected from the current responses."""
     subject = _require_one_argument(command, "the name of one load balancer")
-    name, found = to_qualified_name(subject), _resolve_load_balancers(subject, live)
-    if not (visited := [one for one in found if live.balancers[one].lb.visits.servers]):
+    name, found = to_qualified_name(subject), _resolve_load_balancers(subject, context)
+    if not (visited := [one for one in found if context.balancers[one].lb.visits.servers]):
         raise CommandRefused(
             f"{name} has no auto-detected check to reset; its health checks are set in "
             "the configuration"
@@ -529,21 +509,21 @@ def _learn(command: Command, live: CommandContext) -> AcceptedCommand:
     return AcceptedCommand((RecordAutoChecks(dict.fromkeys(visited)),), sentence)
 
 
-def _resolve_names_and_zones(subject: str, live: CommandContext) -> list[str]:
+def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]:
     """Return the load balancers and zones that ``subject`` names; refuse if there are none."""
     name = to_qualified_name(subject)
-    if not (found := live.resolve_names(name, {*live.balancers, *live.zones})):
-        _refuse_partial_name(name, live.balancers)
+    if not (found := context.resolve_names(name, {*context.balancers, *context.zones})):
+        _refuse_partial_name(name, context.balancers)
         raise CommandRefused(f"{name} is not a load balancer or zone that dnslb manages")
     return found
 
 
-def _pause(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
-    reason, scope = _require_reason(command), _pause_scope(command, live)
+def _pause(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
+    reason, scope = _require_reason(command), _pause_scope(command, context)
     pause = Pause(scope, reason, command.by, now.wall, command.expires_wall)
     where = f" for {scope}" if scope else ""
     sentence = f"DNS updates{where} paused{_expiry_suffix(command)}"
-    if (earlier := live.operator.pauses.get(scope)) is not None:
+    if (earlier := context.operator.pauses.get(scope)) is not None:
         sentence = (
             f'DNS updates{where} were already paused by {earlier.by} (reason "{earlier.reason}"); '
             "replaced that pause"
@@ -553,37 +533,37 @@ def _pause(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
     return AcceptedCommand((SetPause(pause),), sentence)
 
 
-def _resume(command: Command, live: CommandContext) -> AcceptedCommand:
-    pauses = live.operator.pauses
+def _resume(command: Command, context: CommandContext) -> AcceptedCommand:
+    pauses = context.operator.pauses
     scopes = tuple(pauses)
     if command.subjects:
         scope = to_qualified_name(command.subjects[0])
         scopes = (scope,) if scope in pauses else tuple(s for s in pauses if plain_name(s) == scope)
         if not scopes:
             if (
-                wider := _covering_pause(_resolve_names_and_zones(scope, live), pauses, live)
+                wider := _covering_pause(_resolve_names_and_zones(scope, context), pauses, context)
             ) is not None:
                 raise CommandRefused(f"{scope} is paused {_describe_wider_pause(wider)}")
             return AcceptedCommand((), f"{scope} is not paused")
     if not scopes:
         return AcceptedCommand((), "DNS updates are not paused, so there is nothing to resume")
-    what = explanations.join_limited([s or "everything" for s in scopes])
+    what = join_limited([s or "everything" for s in scopes])
     where = "" if ANY_SCOPE in scopes else f" for {what}"
     sentence = f"DNS updates{where} resumed"
     left = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
-    names = live.resolve_names(scopes[0], {*live.balancers, *live.zones})
-    if (wider := _covering_pause(names, left, live)) is not None:
+    names = context.resolve_names(scopes[0], {*context.balancers, *context.zones})
+    if (wider := _covering_pause(names, left, context)) is not None:
         sentence = f"{what} is still paused {_describe_wider_pause(wider)}"
     return AcceptedCommand((ClearPauses(scopes),), sentence)
 
 
 def _covering_pause(
-    names: list[str], pauses: Mapping[str, Pause], live: CommandContext
+    names: list[str], pauses: Mapping[str, Pause], context: CommandContext
 ) -> Pause | None:
     """Return a pause that covers any of these load balancers and zones, or None."""
     for name in names:
-        zone = balancer.zone if (balancer := live.balancers.get(name)) else None
-        if pause := find_pause(pauses, zone, name, live.settings.provider_of(name).name):
+        zone = balancer.zone if (balancer := context.balancers.get(name)) else None
+        if pause := find_pause(pauses, zone, name, context.settings.provider_of(name).name):
             return pause
     return pauses.get(ANY_SCOPE)
 
@@ -596,18 +576,18 @@ def _describe_wider_pause(pause: Pause) -> str:
     )
 
 
-def _resolve_held_changes(command: Command, live: CommandContext) -> list[HeldChange]:
+def _resolve_held_changes(command: Command, context: CommandContext) -> list[HeldChange]:
     """Return the held changes that the command names; refuse it if any does not exist."""
     if not command.subjects:
         raise CommandRefused("expected the id of a held change; see dnslbctl changes")
     found = []
     for id_ in dict.fromkeys(command.subjects):
-        held = live.held.get(id_)
-        if held is None and (returns := _held_failbacks(id_, live)):
+        held = context.held.get(id_)
+        if held is None and (returns := _held_failbacks(id_, context)):
             found += returns
             continue
         if held is None and not _HELD_ID.fullmatch(id_):
-            raise CommandRefused(_explain_not_an_id(id_, command, live))
+            raise CommandRefused(_explain_not_an_id(id_, command, context))
         if held is None:
             raise CommandRefused(
                 f"no held change has the id {id_}; it may have been applied or replaced already, "
@@ -617,10 +597,10 @@ def _resolve_held_changes(command: Command, live: CommandContext) -> list[HeldCh
     return found
 
 
-def _explain_not_an_id(subject: str, command: Command, live: CommandContext) -> str:
+def _explain_not_an_id(subject: str, command: Command, context: CommandContext) -> str:
     """Return the error for an argument that selects nothing, suggesting its name's held change."""
     prefix = f"{subject.lower().rstrip('.')}."
-    for held in live.held.values():
+    for held in context.held.values():
         if f"{plain_name(held.lb)}.".startswith(prefix):
             return (
                 f"{subject} is not a change id; for the held change of {held.lb}, run "
@@ -629,38 +609,38 @@ def _explain_not_an_id(subject: str, command: Command, live: CommandContext) -> 
     return f"no held change or pending failback matches {subject!r}; see dnslbctl changes"
 
 
-def _held_failbacks(subject: str, live: CommandContext) -> list[HeldChange]:
+def _held_failbacks(subject: str, context: CommandContext) -> list[HeldChange]:
     """Return the held failbacks of the load balancer, site or endpoint that ``subject`` names."""
-    waiting = [held for held in live.held.values() if held.kind == "return"]
+    waiting = [held for held in context.held.values() if held.kind == "return"]
     with contextlib.suppress(InvalidValue):
-        if names := live.resolve_names(to_qualified_name(subject), live.balancers):
+        if names := context.resolve_names(to_qualified_name(subject), context.balancers):
             return [held for held in waiting if held.lb in names]
-    called = normalize_selector(subject)
+    selector = normalize_selector(subject)
     return [
         held
         for held in waiting
-        if (balancer := live.balancers.get(held.lb)) is not None
+        if (balancer := context.balancers.get(held.lb)) is not None
         and any(
-            e.address in held.addresses and e.matches_selector(called)
+            e.address in held.addresses and e.matches_selector(selector)
             for e in balancer.lb.endpoints
         )
     ]
 
 
-def _approve(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
-    found = _resolve_held_changes(command, live)
+def _approve(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
+    found = _resolve_held_changes(command, context)
     ours = [h.lb for h in found if h.kind == "configuration"]
     others = [h for h in found if h.kind != "configuration"]
     changes: list[StateChange] = []
     if others:
         changes.append(Approve(tuple(Approval(h.id, command.by, now.wall) for h in others)))
     if ours:
-        changes.append(ActivateConfig(live.in_force_with(ours)))
+        changes.append(ActivateConfig(context.active_config_with(ours)))
     names = [f"the configuration of {lb}" for lb in ours]
     names += [_describe_held_change(h, is_approved=True) for h in others]
     return AcceptedCommand(
         tuple(changes),
-        f"approved {explanations.join_limited(names)}",
+        f"approved {join_limited(names)}",
         tuple(dict.fromkeys(h.lb for h in found)),
         tuple(dict.fromkeys(a for h in found for a in sorted(h.addresses))),
         held_ids=tuple(h.id for h in found),
@@ -672,36 +652,36 @@ def _describe_held_change(held: HeldChange, *, is_approved: bool = False) -> str
     if held.kind == "return":
         return f"the failback of {', '.join(held.addresses)} to {held.lb}"
     if is_approved and change.before and not change.after:
-        return f"the deletion of {change.key} ({explanations.join_limited(change.before)})"
+        return f"the deletion of {change.key} ({join_limited(change.before)})"
     return f"change {held.id} to {change.key}"
 
 
-def _drop(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
-    found = _resolve_held_changes(command, live)
+def _drop(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
+    found = _resolve_held_changes(command, context)
     drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in found)
-    names = explanations.join_limited([_describe_held_change(h) for h in found])
+    names = join_limited([_describe_held_change(h) for h in found])
     sentence, ids = f"rejected {names}; DNS is unchanged", tuple(h.id for h in found)
     return AcceptedCommand((RejectHeldChanges(drops),), sentence, held_ids=ids)
 
 
-def _release(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
+def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     name = to_qualified_name(
         _require_one_argument(command, "the name of one released load balancer")
     )
-    owned = {key.name for key in live.owned}
+    owned = {key.name for key in context.owned}
     if name not in owned:
         # Releasing a name can delete its records, so refuse a name that matches several providers.
-        name, *others = live.resolve_names(name, owned) or [name]
+        name, *others = context.resolve_names(name, owned) or [name]
         if others:
-            names = explanations.join_limited([name, *others])
+            names = join_limited([name, *others])
             raise CommandRefused(
                 f"{plain_name(name)} exists at several providers; specify one of {names}"
             )
-    if name in live.balancers:
+    if name in context.balancers:
         raise CommandRefused(f"{name} is still configured; remove it from the configuration first")
     if name not in owned:
-        if not live.resolve_names(name, live.given_up):
-            _refuse_partial_name(name, owned.union(live.balancers))
+        if not context.resolve_names(name, context.released):
+            _refuse_partial_name(name, owned.union(context.balancers))
             raise CommandRefused(
                 f"dnslb manages no records at {name}, so there is nothing to release"
             )
@@ -711,5 +691,15 @@ def _release(command: Command, live: CommandContext, now: Now) -> AcceptedComman
         return AcceptedCommand((request,), f"requested the deletion of {name}", (name,))
     sentence = f"{name} released: dnslb no longer manages it, and its records stay in DNS"
     # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
-    changes = (RemoveSettledEntries(names=(name,)),) if name in live.operator.deletions else ()
+    changes = (RemoveSettledEntries(names=(name,)),) if name in context.operator.deletions else ()
     return AcceptedCommand(changes, sentence, forget=(name,))
+
+
+def build_response(result: CommandResult) -> RespondToCommand:
+    """Build the response to a command that succeeded, failed or has an unknown outcome."""
+    ticket, _, accepted, error, uncertain = result
+    if error is not None and uncertain:
+        return RespondToCommand(ticket, False, error, uncertain=True)
+    if error is not None:
+        return RespondToCommand(ticket, False, f"command failed, nothing was changed: {error}")
+    return RespondToCommand(ticket, True, accepted.sentence, accepted.lbs, accepted.addresses)

@@ -1,1 +1,1 @@
-"""Keeps the decisions and operators' commands that must survive a restart or leader change."""
+"""Keeps the decisions and overrides that must survive a restart or a change of leader."""

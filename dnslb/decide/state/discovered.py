@@ -25,7 +25,7 @@ class DiscoveredEndpoints:
 
     def __init__(self) -> None:
         # The stored endpoints, by discovery source.
-        self.in_force: DiscoveredTargets = {}
+        self.active: DiscoveredTargets = {}
         self._unstored_targets: dict[str, tuple[Target, ...]] = {}
         self._compared_with: Settings | None = None
         self._ticket: int | None = None
@@ -37,7 +37,7 @@ class DiscoveredEndpoints:
 
     def adopt(self, found: DiscoveredTargets) -> bool:
         """Put the stored endpoints into effect, and return whether they changed."""
-        before, self.in_force = self.in_force, found
+        before, self.active = self.active, found
         return found != before
 
     def on_lease_lost(self) -> None:
@@ -54,17 +54,17 @@ class DiscoveredEndpoints:
             return []
         if self._ticket is not None or now.mono < self._not_before_mono:
             return []
-        self._compared_with, places = settings, discovery_sources(settings.loadbalancers)
+        self._compared_with, sources = settings, discovery_sources(settings.loadbalancers)
         changes: dict[str, tuple[Target, ...] | None] = {
-            place: targets
-            for place, targets in self._unstored_targets.items()
-            if place in places and self.in_force.get(place) != targets
+            source: targets
+            for source, targets in self._unstored_targets.items()
+            if source in sources and self.active.get(source) != targets
         }
-        changes |= dict.fromkeys(self.in_force.keys() - places)
+        changes |= dict.fromkeys(self.active.keys() - sources)
         self._unstored_targets.clear()
         if not changes:
             return []
-        commit = store.propose_change(RecordDiscovered(changes))
+        commit = store.propose(RecordDiscovered(changes))
         self._ticket = commit.ticket
         return [commit]
 

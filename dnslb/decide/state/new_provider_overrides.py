@@ -67,24 +67,20 @@ def inherited_overrides(
             # when it is added back.
             decided = {p for p, name in present.items() if name in owned or name == override.lb}
             must_record = bool(decided) and plain in has_absent_provider
-        heirs = {
-            provider: subjects
+        targets = {
+            (name, subject): provider
             for provider, name in present.items()
-            if provider not in decided
-            and name != override.lb
-            and (subjects := _same_server(override, settings.by_name[name], settings))
+            if provider not in decided and name != override.lb
+            for subject in _same_server(override, settings.by_name[name], settings)
         }
-        if not (heirs or must_record):
-            continue
-        originals[override.key] = replace(override, decided_for=tuple(sorted({*decided, *heirs})))
-        for_copies = tuple(sorted({*decided, *present}))
-        for provider, subjects in heirs.items():
-            name = present[provider]
-            for subject in subjects:
-                own = overrides.get((name, subject))
-                if own is None or own.created_wall < override.created_wall:
-                    copy = replace(override, lb=name, endpoint=subject, decided_for=for_copies)
-                    copies[copy.key] = replace(copy, covered=())
+        if targets or must_record:
+            covered = tuple(sorted({*decided, *targets.values()}))
+            originals[override.key] = replace(override, decided_for=covered)
+        for name, subject in targets:
+            own = overrides.get((name, subject))
+            if own is None or own.created_wall < override.created_wall:
+                copy = replace(override, lb=name, endpoint=subject, covered=())
+                copies[copy.key] = replace(copy, decided_for=tuple(sorted({*decided, *present})))
     return tuple((originals | copies).values())
 
 

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Set as AbstractSet
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from msgspec import UNSET
 
-from dnslb.decide.commands.operator_commands import AcceptedCommand
 from dnslb.decide.events_and_actions import Action, Commit
 from dnslb.decide.guard.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
-from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.state.later_name_overrides import overrides_for_later_names
 from dnslb.decide.state.new_provider_overrides import inherited_overrides
 from dnslb.decide.state.override_expiry import OverrideExpiry
@@ -31,6 +30,7 @@ from dnslb.model.operator_commands import (
     ClearOverrides,
     ClearPauses,
     Command,
+    CommandRecord,
     OperatorState,
     Override,
     RemoveSettledEntries,
@@ -66,6 +66,9 @@ _BACKGROUND_PAUSE_S_MAX = 10.0
 _COMMIT_PAUSE_S_MIN = 0.05
 _COMMIT_PAUSE_FACTOR = 5.0
 _COMMIT_PAUSE_S_MAX = 2.0
+
+FlapHistory = Iterable[tuple[Member, Flaps]]
+"""The flap history of each address that has one."""
 
 
 class WriteAheadState:
@@ -129,7 +132,9 @@ class WriteAheadState:
         """
         return self._settings
 
-    def load(self, checkpoint: Checkpoint, guard_age_s: float, now: Now, *, leads: bool) -> None:
+    def load(
+        self, checkpoint: Checkpoint, guard_age_s: float, now: Now, *, is_leader: bool
+    ) -> None:
         """Replace all decisions with those in a stored checkpoint."""
         if checkpoint.places != self._zone_locations or checkpoint.naming != self._zone_holders:
             self._settings = self._settings.with_provider_naming(
@@ -148,9 +153,9 @@ class WriteAheadState:
         self._zone_holders_changed.clear()
         self._guard_version = self.guard.version
         self.committed = self.version
-        self._set_aside_relocated(leads)
+        self._set_aside_relocated(is_leader)
 
-    def use_locations(self, settings: Settings, *, leads: bool) -> None:
+    def use_locations(self, settings: Settings, *, is_leader: bool) -> None:
         """Use the provider, server, account and owner id from new settings.
 
         Records that were written under different values stop counting as owned, until
@@ -170,7 +175,7 @@ class WriteAheadState:
                 self._owned.setdefault(key, owned)
             self.names_revision += 1
         self._ownership_in_doubt = {}
-        self._set_aside_relocated(leads)
+        self._set_aside_relocated(is_leader)
 
     @property
     def _default_location(self) -> str:
@@ -183,14 +188,14 @@ class WriteAheadState:
     def _location_of(self, zone: str) -> str:
         return self._settings.provider_of(zone).place
 
-    def _set_aside_relocated(self, leads: bool) -> None:
+    def _set_aside_relocated(self, is_leader: bool) -> None:
         """Stop treating RRsets as owned if they were written to a different server or account.
 
         The same applies to a different owner id. They are kept separately until `resolve_ownership`
         decides whether they are still ours.
         """
         usual = self._default_location
-        if not (leads or self._settings.dry_run):
+        if not (is_leader or self._settings.dry_run):
             return
         naming = self._settings.naming
         if not usual or not (self._owned or self._zone_locations or self._zone_holders or naming):
@@ -380,6 +385,29 @@ class WriteAheadState:
         self._zone_holders_changed = {**record.naming, **self._zone_holders_changed}
 
 
+@dataclass(frozen=True, slots=True)
+class AcceptedCommand:
+    """A validated command: the state changes to commit, and the response once they are durable."""
+
+    changes: tuple[StateChange, ...]
+    sentence: str
+    lbs: tuple[str, ...] = ()
+    """The load balancers that the command affects."""
+    addresses: tuple[str, ...] = ()
+    """The addresses that the command affects."""
+    forget: tuple[str, ...] = ()
+    """The names that dnslb stops owning."""
+    reread: frozenset[str] = frozenset()
+    """The zones that must be read from the provider again.
+
+    A DNS name stands for the zone that contains it.
+    """
+    held_ids: tuple[str, ...] = ()
+    """The held changes that the command approves or rejects."""
+    record: CommandRecord | None = None
+    """The entry for the command history, which is committed with ``changes``."""
+
+
 class CommandResult(NamedTuple):
     """The outcome of committing an operator's command."""
 
@@ -420,7 +448,7 @@ class StoreClient:
 
     def __init__(self) -> None:
         self.decisions = WriteAheadState()
-        self.ends = OverrideExpiry()
+        self.expiry = OverrideExpiry()
         self._settings = Settings()
         # The overrides that new providers and names inherit, until they are stored.
         self._inherited: tuple[Override, ...] = ()
@@ -499,11 +527,11 @@ class StoreClient:
         the leader they are newer than the stored ones.
         """
         self._set_state(state)
-        self.ends.adopt(state.operator, now, first=not self.loaded)
+        self.expiry.adopt(state.operator, now, first=not self.loaded)
         self._composed_mono = now.mono - guard_age_s
         if force or not self.loaded:
             self._flaps = state.checkpoint.guard.flaps
-            self.decisions.load(state.checkpoint, guard_age_s, now, leads=not force)
+            self.decisions.load(state.checkpoint, guard_age_s, now, is_leader=not force)
             self._is_taking_over = False
         self.loaded = True
 
@@ -543,7 +571,7 @@ class StoreClient:
         if not (self._is_taking_over and self.loaded and self._pending_commit is None):
             return False
         self._is_taking_over = False
-        self.decisions.load(self._state.checkpoint, self.guard_age_s(now), now, leads=True)
+        self.decisions.load(self._state.checkpoint, self.guard_age_s(now), now, is_leader=True)
         self._flaps = self._state.checkpoint.guard.flaps
         return True
 
@@ -593,12 +621,12 @@ class StoreClient:
         ticket: int,
         command: Command,
         accepted: AcceptedCommand,
-        flapped: Iterable[Balancer],
+        flaps: FlapHistory,
         now: Now,
     ) -> Commit:
         """Return the commit that makes a command durable; the command has no effect until then.
 
-        ``flapped`` has the balancers that may have flap history to store.
+        ``flaps`` is read only if the command releases a name.
         """
         changes = (*accepted.changes, accepted.record) if accepted.record else accepted.changes
         if self._inherited and self._pending_cleanup is None and not self._commands:
@@ -607,9 +635,9 @@ class StoreClient:
             changes = (SetOverrides(self._inherited), *changes)
         if accepted.forget:
             keys = [key for key in self.decisions.owned if key.name in accepted.forget]
-            guard = self.decisions.guard.to_stored(_collect_flap_history(flapped, now), now)
+            guard = self.decisions.guard.to_stored(dict(flaps), now)
             changes = (*changes, RecordDecisions(dict.fromkeys(keys), guard))
-        commit = self._commit(changes)
+        commit = self.propose(*changes)
         if accepted.forget:
             self._releases_composed_mono[commit.ticket] = now.mono
         for change in accepted.changes:
@@ -620,44 +648,39 @@ class StoreClient:
         self._commands[commit.ticket] = (ticket, command, accepted)
         return commit
 
-    def _commit(self, changes: tuple[StateChange, ...]) -> Commit:
+    def propose(self, *changes: StateChange) -> Commit:
+        """Return a commit with a new ticket, by which the caller tracks its result."""
         self._last_ticket += 1
         return Commit(self._last_ticket, changes)
 
-    def propose_change(self, change: StateChange) -> Commit:
-        """Return a commit of one change whose result the caller tracks by its ticket."""
-        return self._commit((change,))
-
     def propose_decisions(
-        self, balancers: Iterable[Balancer], now: Now, *, awaited: bool = True, more: bool = False
-    ) -> Commit | None:
-        """Return a commit of all decisions that are not stored yet, or None if no commit is needed
-        now.
+        self, flaps: FlapHistory, now: Now, *, awaited: bool = True, more: bool = False
+    ) -> list[Commit]:
+        """Return a commit of all decisions that are not stored yet.
 
-        The result is None if nothing changed, if another commit is in flight, or if back-off or
+        The result is empty if nothing changed, if another commit is in flight, or if back-off or
         batching delays the commit.
 
         ``awaited`` means that a DNS write is waiting for this commit, and ``more`` that further
-        writes are expected soon. ``balancers`` are the load balancers that may have flap history to
-        store.
+        writes are expected soon. ``flaps`` is read only if there is a commit.
         """
         decisions = self.decisions
         if self._pending_commit is not None or decisions.version == decisions.committed:
-            return None
+            return []
         if now.mono < self._backoff.until_mono:
-            return None
+            return []
         if not awaited and self.awaited_version <= decisions.committed:
             if now.mono < self._batch_until_mono:
-                return None
+                return []
             self._background_commits_mono.append(now.mono)
         elif more and now.mono < self._proposed_mono + self._commit_spacing_s:
             self._deferred_until_mono = self._proposed_mono + self._commit_spacing_s
-            return None
+            return []
         self._proposed_mono = now.mono
-        record = decisions.to_record(_collect_flap_history(balancers, now), now)
-        commit = self._commit((record,))
+        record = decisions.to_record(dict(flaps), now)
+        commit = self.propose(record)
         self._pending_commit = _PendingCommit(commit.ticket, record, decisions.version, now.mono)
-        return commit
+        return [commit]
 
     @property
     def _commit_spacing_s(self) -> float:
@@ -680,22 +703,17 @@ class StoreClient:
         """Return whether the back-off for storing the active configuration has ended."""
         return now.mono >= self._active_config_backoff.until_mono
 
-    def propose_configuration(self, due: ConfigDigests | None, now: Now) -> Commit | None:
-        """Return a commit that makes ``due`` the active configuration, or None if no commit is
-        needed now.
+    def propose_configuration(self, due: ConfigDigests, now: Now) -> list[Commit]:
+        """Return a commit that makes ``due`` the active configuration, or [] if it has to wait.
 
         The configuration has its own commit because members on an older release cannot apply it. If
         the commit fails for that reason, failover decisions can still be stored.
         """
-        if (
-            due is None
-            or self._active_config_ticket is not None
-            or not self.can_store_configuration(now)
-        ):
-            return None
-        commit = self._commit((ActivateConfig(due),))
+        if self._active_config_ticket is not None or not self.can_store_configuration(now):
+            return []
+        commit = self.propose(ActivateConfig(due))
         self._active_config_ticket = commit.ticket
-        return commit
+        return [commit]
 
     def on_committed(self, ticket: int, state: StoredState, now: Now) -> CommandResult | None:
         """Record a successful commit, and return the result of its command, if it had one."""
@@ -707,7 +725,7 @@ class StoreClient:
             self._active_config_ticket = None
             self._active_config_backoff.reset()
         self._set_state(state)
-        self.ends.adopt(state.operator, now, first=False)
+        self.expiry.adopt(state.operator, now, first=False)
         self.error = None
         self._backoff.reset()
         if self._pending_commit is not None and self._pending_commit.ticket == ticket:
@@ -777,7 +795,7 @@ class StoreClient:
         changes: list[StateChange] = []
         if self._inherited:
             changes.append(SetOverrides(self._inherited))
-        left_s = self.ends.remaining_s
+        left_s = self.expiry.remaining_s
         if keys := tuple(k for k, o in self._operator.overrides.items() if left_s(o, now) == 0):
             changes.append(ClearOverrides(keys))
         if scopes := tuple(s for s, p in operator.pauses.items() if left_s(p, now) == 0):
@@ -796,7 +814,7 @@ class StoreClient:
             changes.append(settled)
         if not changes:
             return []
-        commit = self._commit(tuple(changes))
+        commit = self.propose(*changes)
         self._pending_cleanup = (commit.ticket, settled)
         return [commit]
 
@@ -806,8 +824,8 @@ class StoreClient:
         Only the lease holder needs this.
         """
         operator = self.operator
-        left = [self.ends.remaining_s(order, now) for order in operator.overrides.values()]
-        left += [self.ends.remaining_s(order, now) for order in operator.pauses.values()]
+        left = [self.expiry.remaining_s(one, now) for one in operator.overrides.values()]
+        left += [self.expiry.remaining_s(one, now) for one in operator.pauses.values()]
         left += [a.created_wall + APPROVAL_S_MAX - now.wall for a in operator.approvals.values()]
         due = [now.mono + max(0.0, left_s) for left_s in left if left_s is not None]
         if not self._can_clean_up(now):
@@ -820,15 +838,6 @@ class StoreClient:
         )
         due += [at for at in waits if at > now.mono]
         return min(due, default=None)
-
-
-def _collect_flap_history(balancers: Iterable[Balancer], now: Now) -> dict[Member, Flaps]:
-    return {
-        (balancer.lb.name, address): remembered
-        for balancer in balancers
-        for address, damper in balancer.dampers.items()
-        if (remembered := damper.to_flaps(now.mono)) is not None
-    }
 
 
 def _is_approval_expired(created_wall: float, now: Now) -> bool:

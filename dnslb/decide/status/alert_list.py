@@ -12,6 +12,7 @@ from itertools import chain, islice
 from types import MappingProxyType
 
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import Problem
 from dnslb.decide.selection.balancer import find_pause
 from dnslb.decide.status.alerts import readiness
@@ -122,6 +123,7 @@ class AlertList:
         self,
         others: Iterable[StatusAlert],
         history: ChangeHistory,
+        held: Mapping[str, HeldChange],
         settings: Settings,
         now: Now,
         *,
@@ -148,7 +150,7 @@ class AlertList:
         if (disputed := self._balancer_alerts.count(Kind.DISAGREEMENT)) > 1:
             others.append(disagreements_alert(disputed))
         if settings.providers:
-            others += self._held_change_alerts(history, settings)
+            others += self._held_change_alerts(history, held, settings)
         alerts = [
             *names,
             *auto_checks,
@@ -161,7 +163,7 @@ class AlertList:
         if basis != self._outages_basis:
             self._outages_basis = basis
             self._with_outages = self._outage_grouper.add_outage_alerts(
-                alerts, history.held, settings, partial(self._why_not_updated, pauses, settings)
+                alerts, held, settings, partial(self._why_not_updated, pauses, settings)
             )
         return self._with_start_times(self._with_outages, now)
 
@@ -175,12 +177,14 @@ class AlertList:
             return "DNS updates are paused"
         return "dnslb cannot update the zone" if view.zone in self._unwritable_zones else ""
 
-    def _held_change_alerts(self, history: ChangeHistory, settings: Settings) -> list[StatusAlert]:
+    def _held_change_alerts(
+        self, history: ChangeHistory, held: Mapping[str, HeldChange], settings: Settings
+    ) -> list[StatusAlert]:
         """Return the alerts for held changes, cached until the history or settings change."""
         basis = (history.revision, settings)
         if basis != self._held_alerts_basis:
             self._held_alerts_basis = basis
-            self._held_alerts = held_change_alerts(history.held.values(), settings)
+            self._held_alerts = held_change_alerts(held.values(), settings)
         return self._held_alerts
 
     def _with_start_times(self, alerts: list[StatusAlert], now: Now) -> tuple[StatusAlert, ...]:

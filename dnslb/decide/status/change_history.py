@@ -12,10 +12,12 @@ from dataclasses import replace
 from dnslb.api.legacy_text import blocked_reason
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.zone_plan import ZonePlan
-from dnslb.decide.zones.zone import UnconfirmedWrite
+from dnslb.decide.status.zone_view import describe_block
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import Change, ExpectedRRset, Failure, Plan
+from dnslb.model.dns.records import Change, ExpectedRRset, Failure, Plan, RRsetKey
 from dnslb.model.fingerprint import digest_of
+from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ChangeState, ChangeView
 
 FailureDurationLookup = Callable[[ChangeView, Now], float | None]
@@ -110,35 +112,32 @@ class ChangeHistory:
         """The number of finished changes that `views` has not returned yet."""
         self._zones: dict[str, _ZoneChanges] = {}
         # The wall-clock time at which each open change was first listed, by id.
-        self._born: dict[str, float] = {}
+        self._created_wall: dict[str, float] = {}
         # The monotonic time at which each open change was decided, by id.
         self._decided_mono: dict[str, float] = {}
-        self.held: dict[str, HeldChange] = {}
+        self.unverified_ids: dict[RRsetKey, str] = {}
+        """The id of the latest change of each RRset that awaits verification, for the log."""
         # The number of failed attempts and the last error of each open change, by id.
         self.failures: dict[str, tuple[int, str]] = {}
         self.revision = 0
 
-    def record_plan(self, zone: str, plan: ZonePlan, blocked: str | None, now: Now) -> None:
-        """Replace the open changes of ``zone`` with the changes of a new plan.
-
-        ``blocked`` is the reason why nothing can be sent now, or None.
-        """
+    def record_plan(self, state: ZoneState, plan: ZonePlan, settings: Settings, now: Now) -> None:
+        """Replace the open changes of a zone with the changes of its new plan."""
+        zone, blocked = state.name, describe_block(state, settings)
         here = self._zones.setdefault(zone, _ZoneChanges())
         here.is_planned = True
         sent = here.in_flight_ids
-        rows = [
+        views = [
             self._open_change_view(here, zone, change, why, now)
             for change, why in [*((c, blocked) for c in plan.changes), *plan.waiting]
             if not (sent and change_id(zone, change) in sent)
         ]
-        self._forget_held(here)
         for held in plan.held:
-            self.held[held.id] = held
             here.remembered.add(held.id)
             since_wall = held.change.created_wall or now.wall
-            rows.append(_held_view(held, self._born.setdefault(held.id, since_wall)))
-        if rows != here.open:
-            here.open = rows
+            views.append(_held_view(held, self._created_wall.setdefault(held.id, since_wall)))
+        if views != here.open:
+            here.open = views
             self.revision += 1
         self._prune(zone, here)
 
@@ -161,16 +160,12 @@ class ChangeHistory:
             zone,
             change,
             "pending" if plan_id is None else "applying",
-            self._born.setdefault(id_, now.wall),
+            self._created_wall.setdefault(id_, now.wall),
             why_not_now=blocked,
             plan_id=plan_id,
             attempts=attempts,
             error=error,
         )
-
-    def _forget_held(self, here: _ZoneChanges) -> None:
-        for view in here.open:
-            self.held.pop(view.id, None)
 
     def record_sent(self, plan: Plan, now: Now) -> None:
         """Mark the changes of a plan as being written."""
@@ -196,41 +191,40 @@ class ChangeHistory:
 
     def record_applied(self, plan: Plan, now: Now) -> list[ChangeView]:
         """Mark the changes of a plan that the provider accepted as applied, and return them."""
-        rows = [
+        views = [
             self._to_applied_view(view, view.attempts + 1, now)
             for view in self._pop_in_flight(plan)
         ]
-        self._add_finished(rows)
-        self.revision += 1
-        return rows
+        self._add_finished(views)
+        return views
 
     def record_confirmed_by_read(
-        self, zone: str, made: Iterable[UnconfirmedWrite], now: Now
-    ) -> list[ChangeView]:
-        """Mark and return the changes that a read found in DNS after their response was lost."""
+        self, zone: str, made: Iterable[tuple[Change, str]], now: Now
+    ) -> None:
+        """Mark the changes that a read found in DNS as applied; each comes with its plan's id."""
         here = self._zones.setdefault(zone, _ZoneChanges())
-        rows = [
+        views = [
             self._open_change_view(here, zone, change, None, now, plan_id)
-            for change, plan_id, _ in made
+            for change, plan_id in made
         ]
-        ids = {row.id for row in rows}
-        here.open = [row for row in here.open if row.id not in ids]
-        self._add_finished([self._to_applied_view(row, row.attempts, now) for row in rows])
+        ids = {view.id for view in views}
+        here.open = [view for view in here.open if view.id not in ids]
+        self._add_finished([self._to_applied_view(view, view.attempts, now) for view in views])
         self._prune(zone, here)
-        self.revision += 1
-        return rows
 
-    def _add_finished(self, rows: list[ChangeView]) -> None:
+    def _add_finished(self, views: list[ChangeView]) -> None:
+        self.revision += 1
+        self.unverified_ids |= {view.key: view.id for view in views}
         # Leave test writes out of the history; the provider reports their result. A test write
         # changes no address, so it would look published even if the name server never loaded it.
-        rows = [row for row in rows if not row.is_test_write]
-        self._finished += rows
-        self._unlisted_count += len(rows)
+        views = [view for view in views if not view.is_test_write]
+        self._finished += views
+        self._unlisted_count += len(views)
         del self._finished[: -max(DONE_MAX, self._unlisted_count)]
 
     def _to_applied_view(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
         decided = self._decided_mono.pop(view.id, None)
-        self._born.pop(view.id, None)
+        self._created_wall.pop(view.id, None)
         self.failures.pop(view.id, None)
         return replace(
             view,
@@ -254,7 +248,7 @@ class ChangeHistory:
                 self._add_failed(failed)
         here = self._zones.get(plan.zone)
         if here is not None and here.is_planned:
-            here.open = [*(row for row in here.open if row.id not in pending), *pending.values()]
+            here.open = [*(view for view in here.open if view.id not in pending), *pending.values()]
         self.revision += 1
 
     def _add_failed(self, view: ChangeView) -> None:
@@ -292,22 +286,21 @@ class ChangeHistory:
         for zone in zones:
             if (here := self._zones.get(zone)) is None:
                 continue
-            self._forget_held(here)
             here.open, here.is_planned = [], False
             self._prune(zone, here)
             self.revision += 1
 
     def _prune(self, zone: str, here: _ZoneChanges) -> None:
         """Forget the ages and failures of changes that are finished or no longer needed."""
-        gone = here.remembered - {view.id for view in here.open} - here.in_flight_ids
-        for i, view in enumerate(self._finished if gone else ()):
-            if view.state == "failed" and view.id in gone:
+        finished = here.remembered - {view.id for view in here.open} - here.in_flight_ids
+        for i, view in enumerate(self._finished if finished else ()):
+            if view.state == "failed" and view.id in finished:
                 self._finished[i] = replace(view, state="superseded")
                 self.revision += 1
-        for id_ in gone:
-            for memory in (self._born, self._decided_mono, self.failures):
+        for id_ in finished:
+            for memory in (self._created_wall, self._decided_mono, self.failures):
                 memory.pop(id_, None)
-        here.remembered -= gone
+        here.remembered -= finished
         if not (here.open or here.applying):
             del self._zones[zone]
 

@@ -18,9 +18,7 @@ from dnslb.api.text import (
 from dnslb.decide.health.votes import VoteDetails
 from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PROTOCOLS
 from dnslb.model.dns.records import ServerLag, serial_distance
-from dnslb.model.election.lease import Lease
 from dnslb.model.operator_commands import Cordon, Override, Pause
-from dnslb.model.state.decision_settings import Settings
 from dnslb.model.votes.health import Verdict
 
 _REASON_LENGTH_MAX = 100
@@ -199,16 +197,8 @@ def with_current_health(reason: str, planned: int, current: int, total: int, gai
     return reason.replace(count, f"{count} before the write (now {current})", 1)
 
 
-TEST_WRITE_DONE = (
-    "wrote the test record _dnslb-reload TXT to check that the name servers load the zone file"
-)
-
-
 STORE_NEXT_STEP = "fix the storage error; dnslb resumes automatically within a minute"
 """The next step for any failure to write the state store."""
-
-
-UNANSWERED = "the provider's response was lost, but the change was applied"
 
 
 def describe_external_edit(
@@ -232,26 +222,6 @@ def describe_external_edit(
         return f" (it {'was' if is_past else 'is'} missing {join_limited(less, _ADDRESSES_SHOWN)})"
     missing = f" instead of {join_limited(less, _ADDRESSES_SHOWN)}" if less else ""
     return f" (it {verb} {join_limited(more, _ADDRESSES_SHOWN)}{missing})"
-
-
-def describe_lease_start(lease: Lease, settings: Settings, *, has_pauses: bool) -> str:
-    """Describe what acquiring ``lease`` means; a single instance has no lease to speak of."""
-    why_not = "dry run" if settings.dry_run else "" if settings.providers else "no provider"
-    if not lease.is_singleton:
-        writes = "but does not write" if why_not else "and may write"
-        return f"{lease.holder} acquired the lease {writes} to DNS (term {lease.term})"
-    if why_not:
-        return f"running as a single instance; DNS is not updated ({why_not})"
-    return "DNS updates enabled, except where paused" if has_pauses else "DNS updates enabled"
-
-
-def describe_lease_end(lease: Lease, settings: Settings) -> str:
-    """Describe the end of ``lease``, which may be on purpose, as in a clean shutdown."""
-    writes = bool(settings.providers) and not settings.dry_run
-    if lease.is_singleton:
-        return "DNS updates stopped" if writes else "this instance is no longer active"
-    stopped = " and has stopped writing to DNS" if writes else ""
-    return f"this instance no longer holds the lease{stopped}"
 
 
 def describe_lag(zone: str, lag: ServerLag) -> str:

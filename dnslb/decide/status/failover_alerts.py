@@ -18,9 +18,12 @@ from dnslb.decide.status.alerts.zones import (
     zone_failure_alerts,
     zone_lookup_alerts,
 )
+from dnslb.decide.status.detection_text import describe_detection_problem
 from dnslb.decide.status.failover_watchdog import BlockedFailover
 from dnslb.decide.status.plan_text import describe_gate
-from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher
+from dnslb.decide.status.zone_view import describe_block
+from dnslb.decide.writes.plan_queue import PlanQueue
+from dnslb.decide.writes.write_dispatch import PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.views.status import NO_FACTS, StatusAlert
@@ -32,19 +35,19 @@ class BlockedFailoverAlerts:
 
     context: PassContext
     zones: ZoneRegistry
-    writer: WriteDispatcher
+    queue: PlanQueue
     store_error: str | None
     detection_problems: Mapping[str, DetectionProblem]
 
     def build(self, blocked: Sequence[BlockedFailover]) -> Iterator[StatusAlert]:
         held: dict[str, list[HeldChange]] = {}
-        for change in self.writer.history.held.values() if blocked else ():
+        for change in self.queue.held.values() if blocked else ():
             held.setdefault(change.lb, []).append(change)
         return (self._alert(one, held.get(one.name, ())) for one in blocked)
 
     def _alert(self, blocked: BlockedFailover, held: Sequence[HeldChange]) -> StatusAlert:
         name = blocked.name
-        zone = self.zones.by_name.get(self.zones.of_owner.get(name, ""))
+        zone = self.zones.zone_of(name)
         subjects = {"all": "", "name": name}
         if zone is not None and blocked.stage == "name-server":
             subjects |= {"provider": "", "zone": zone.name}
@@ -72,7 +75,7 @@ class BlockedFailoverAlerts:
             yield from propagation_alerts(zone, provider.kind, outdated_only=True)
         unseen = settings.by_name[name].visits.unseen.intersection(blocked.addresses)
         if unseen and (problem := self.detection_problems.get(name)):
-            yield check_detection_alert(name, *problem)
+            yield check_detection_alert(name, *describe_detection_problem(name, problem))
         if blocked.stage != "provider":
             return
         if self.store_error is not None:
@@ -83,7 +86,7 @@ class BlockedFailoverAlerts:
             yield from zone_failure_alerts(zone, provider.name, now)
         waiting = (one for one in held if one.dropped_by is None and one.kind != "return")
         yield from held_change_alerts(waiting, settings)
-        if zone is not None and (plan := self.writer.plans.get(zone.name)):
+        if zone is not None and (plan := self.queue.plans.get(zone.name)):
             for one in plan.problems:
                 if name == (one.zone if isinstance(one, UnsafePlan) else one.key.name):
                     yield problem_alert(one)
@@ -98,11 +101,12 @@ class BlockedFailoverAlerts:
             return next((one.reason for one in unknown), view.sentence)
         if view is not None and (view.unserved or set(blocked.addresses) & set(view.desired)):
             return view.sentence
-        if zone is None or not self.zones.is_ready_to_plan(zone):
+        if zone is None or not zone.is_current:
             return "dnslb has not been able to read the zone yet"
         if zone.outstanding:
             return "the provider has not responded to the update yet"
-        return zone.blocked or "dnslb knows no reason for this; report it as a bug"
+        why = describe_block(zone, self.context.settings)
+        return why or "dnslb knows no reason for this; report it as a bug"
 
 
 def _describe_problem(blocked: BlockedFailover) -> str:

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
+from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.guard.total_outages import RETURN_S
 from dnslb.decide.selection.balancer import Balancer, find_override, find_pause
@@ -71,10 +72,17 @@ class _Timers:
 class FailoverWatchdog:
     """Scans all names when an input has changed, and when a time limit expires."""
 
-    def __init__(self, zones: ZoneRegistry, store: StoreClient, history: ChangeHistory) -> None:
+    def __init__(
+        self,
+        zones: ZoneRegistry,
+        store: StoreClient,
+        history: ChangeHistory,
+        held: Mapping[str, HeldChange],
+    ) -> None:
         self._zones = zones
         self._store = store
         self._history = history
+        self._held = held
         self.blocked: list[BlockedFailover] = []
         self.due_mono = math.inf
         """When to call `scan` again even if no input changes."""
@@ -108,7 +116,7 @@ class FailoverWatchdog:
         since, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
         names = len(settings.loadbalancers)
         self._next_scan_mono = mono + (names / _NAMES_PER_S if names > FEW_NAMES else 0.0)
-        rejected = (one for one in self._history.held.values() if one.dropped_by is not None)
+        rejected = (one for one in self._held.values() if one.dropped_by is not None)
         self._rejected = {(one.lb, address) for one in rejected for address in one.addresses}
         self._unconfirmed = {}
         before, self._timers, blocked = self._timers, {}, []

@@ -25,10 +25,14 @@ from dnslb.decide.status.alerts.instance import (
 )
 from dnslb.decide.status.alerts.overrides import next_override_warning_s, override_and_pause_alerts
 from dnslb.decide.status.alerts.zones import missing_zone_alert, zone_lookup_alerts
+from dnslb.decide.status.change_history import ChangeHistory
+from dnslb.decide.status.detection_text import describe_detection_problem
 from dnslb.decide.status.failover_alerts import BlockedFailoverAlerts
 from dnslb.decide.status.failover_watchdog import FailoverWatchdog
 from dnslb.decide.status.plan_text import describe_gate
-from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext, WriteDispatcher
+from dnslb.decide.status.zone_view import build_zone_view
+from dnslb.decide.writes.plan_queue import PlanQueue
+from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.site_names import to_subject
 from dnslb.model.current_time import Now
@@ -86,14 +90,16 @@ class StatusBuilder:
         agents: AgentTracker,
         zones: ZoneRegistry,
         store: StoreClient,
-        writer: WriteDispatcher,
-        learning: CheckDetector,
+        queue: PlanQueue,
+        history: ChangeHistory,
+        detector: CheckDetector,
     ) -> None:
-        self._learning = learning
+        self._detector = detector
         self._agents = agents
         self._zones = zones
         self._store = store
-        self._writer = writer
+        self._queue = queue
+        self._history = history
         self.newest: Status | None = None
         self._started_mono: float | None = None
         """When there first were agents to wait for; before a Raft bootstrap there are none."""
@@ -107,7 +113,7 @@ class StatusBuilder:
         self._zone_views: Mapping[str, ZoneView] = {}
         self._sites = _SiteTotals()
         self._alert_list = AlertList()
-        self._watchdog = FailoverWatchdog(zones, store, writer.history)
+        self._watchdog = FailoverWatchdog(zones, store, history, queue.held)
         self._blocked_alerts: list[StatusAlert] = []
         self._changes: tuple[ChangeView, ...] = ()
         self._reverted_edits: list[ChangeView] = []
@@ -127,7 +133,7 @@ class StatusBuilder:
         context: PassContext,
         evaluated: Collection[str],
         votes: VoteCount,
-        resigned: FencedOutLease | None,
+        fenced_out: FencedOutLease | None,
         counters: Mapping[str, float],
         actions: Iterable[Action],
     ) -> Generator[None, None, Status | None]:
@@ -138,7 +144,7 @@ class StatusBuilder:
         """
         settings, operator, now = context.settings, self._store.operator, context.now
         self._evaluated.update(dict.fromkeys(evaluated))
-        self._changed_zones |= self._zones.news
+        self._changed_zones |= self._zones.changed
         if self._should_defer(context, actions):
             return None
         yield from self._update_balancers(context.balancers, settings)
@@ -146,15 +152,17 @@ class StatusBuilder:
         yield from self._update_zones(settings, now)
         self._update_changes()
         self._update_released(context.balancers)
-        for name in sorted(self._learning.renoted):
-            self._alert_list.update_check_detection(name, self._learning.notes.get(name))
-        self._learning.renoted.clear()
+        for name in sorted(self._detector.changed_problems):
+            problem = self._detector.problems.get(name)
+            text = None if problem is None else describe_detection_problem(name, problem)
+            self._alert_list.update_check_detection(name, text)
+        self._detector.changed_problems.clear()
         agents, sites = self._agents.views(), self._sites.views(operator)
         self._restarting = _restarting_agents(agents, settings, now)
-        rows, is_starting = self._agent_alerts(agents, settings, now)
-        rows += self._gate_alerts(context, agents)
-        rows += self._blocked_alerts
-        rows += self._general_alerts(context, sites, resigned)
+        alerts, is_starting = self._agent_alerts(agents, settings, now)
+        alerts += self._gate_alerts(context, agents)
+        alerts += self._blocked_alerts
+        alerts += self._general_alerts(context, sites, fenced_out)
         self._revision += 1
         self.newest = Status(
             revision=self._revision,
@@ -170,8 +178,9 @@ class StatusBuilder:
             operator=operator,
             released=self._released,
             attention=self._alert_list.update(
-                rows,
-                self._writer.history,
+                alerts,
+                self._history,
+                self._queue.held,
                 settings,
                 now,
                 pauses=operator.pauses,
@@ -193,11 +202,11 @@ class StatusBuilder:
         yield from self._watchdog.scan(context, votes.states, zones_changed=is_changed)
         if self._watchdog.blocked is before:
             return
-        texts = BlockedFailoverAlerts(
-            context, self._zones, self._writer, self._store.error, self._learning.notes
+        builder = BlockedFailoverAlerts(
+            context, self._zones, self._queue, self._store.error, self._detector.problems
         )
         self._blocked_alerts = []
-        for alert in texts.build(self._watchdog.blocked):
+        for alert in builder.build(self._watchdog.blocked):
             self._blocked_alerts.append(alert)
             yield
 
@@ -223,8 +232,10 @@ class StatusBuilder:
         is_starting = 0 < len(new) == len(missing) > len(agents) - settings.quorum
         if is_starting:
             expected.add(("no-quorum-of-agents", "agents"))
-        rows = agent_alerts(agents, settings, True, self._restarting)
-        return [row for row in rows if (row.kind, row.subject) not in expected], is_starting
+        alerts = agent_alerts(agents, settings, True, self._restarting)
+        return [
+            alert for alert in alerts if (alert.kind, alert.subject) not in expected
+        ], is_starting
 
     def _should_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
         """Return whether to defer the status, which is expensive to build with many names."""
@@ -281,27 +292,27 @@ class StatusBuilder:
         return startup_gate_alerts(why, agents, context.settings)
 
     def _general_alerts(
-        self, context: PassContext, sites: Iterable[SiteView], resigned: FencedOutLease | None
+        self, context: PassContext, sites: Iterable[SiteView], fenced_out: FencedOutLease | None
     ) -> list[StatusAlert]:
         """Return alerts about settings, zone lookups, sites, storage, releases and overrides."""
         settings, operator, now = context.settings, self._store.operator, context.now
-        rows = read_only_alerts(settings)
+        alerts = read_only_alerts(settings)
         if settings.providers:
-            rows += zone_lookup_alerts(self._zones.failing_lookups(), settings, now)
+            alerts += zone_lookup_alerts(self._zones.failing_lookups(), settings, now)
             unserved = self._zones.names_without_zone()
-            rows += [missing_zone_alert(n, settings.provider_of(n)) for n in unserved]
-        rows += site_alerts(sites)
+            alerts += [missing_zone_alert(n, settings.provider_of(n)) for n in unserved]
+        alerts += site_alerts(sites)
         if context.lease is not None and self._store.error is not None:
-            rows.append(state_store_alert(self._store.error))
-        if resigned is not None:
-            rows.append(fenced_out_alert(resigned.why))
+            alerts.append(state_store_alert(self._store.error))
+        if fenced_out is not None:
+            alerts.append(fenced_out_alert(fenced_out.why))
         if context.lease is not None or settings.dry_run:
             # A follower cannot tell: the leader may have a name that its own configuration lacks.
-            rows += released_name_alerts(self._released, operator, self._zones)
-        held = self._writer.history.held
-        rows += reverted_drift_alerts(self._reverted_edits, held, settings, now)
-        rows += override_and_pause_alerts(operator, settings, now)
-        return rows
+            alerts += released_name_alerts(self._released, operator, self._zones)
+        held = self._queue.held
+        alerts += reverted_drift_alerts(self._reverted_edits, held, settings, now)
+        alerts += override_and_pause_alerts(operator, settings, now)
+        return alerts
 
     def _update_balancers(
         self, balancers: Mapping[str, Balancer], settings: Settings
@@ -326,24 +337,24 @@ class StatusBuilder:
 
     def _update_zones(self, settings: Settings, now: Now) -> Iterator[None]:
         """Rebuild the views and alerts of zones that changed, or whose alert is due to escalate."""
-        news, self._changed_zones = self._changed_zones, set()
-        news.update(self._alert_list.zones_due.pop_due(now.mono))
-        if not news:
+        changed, self._changed_zones = self._changed_zones, set()
+        changed.update(self._alert_list.zones_due.pop_due(now.mono))
+        if not changed:
             return
         views = dict(self._zone_views)
-        for name in sorted(news):
-            zone, plan = self._zones.by_name.get(name), self._writer.plans.get(name)
+        for name in sorted(changed):
+            zone, plan = self._zones.by_name.get(name), self._queue.plans.get(name)
             if zone is None:
                 views.pop(name, None)
             else:
-                views[name] = zone.to_view(settings)
+                views[name] = build_zone_view(zone, settings)
             problems = () if plan is None else plan.problems
             self._alert_list.update_zone(name, zone, problems, settings, now)
             yield
         self._zone_views = views
 
     def _update_changes(self) -> None:
-        history = self._writer.history
+        history = self._history
         if history.revision == self._changes_revision:
             return
         self._changes_revision = history.revision

@@ -7,9 +7,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Set as AbstractSet
 
 from dnslb.decide.changes.record_diff import matches_our_write
-from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.events_and_actions import MarkerRead, ReadMarker
 from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.writes.listeners import WriteListener
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
@@ -41,10 +41,10 @@ class RelocatedOwnership:
     list, reads their records, and treats them as released names again.
     """
 
-    def __init__(self, zones: ZoneRegistry, store: StoreClient, journal: EventLogBuffer) -> None:
+    def __init__(self, zones: ZoneRegistry, store: StoreClient, listener: WriteListener) -> None:
         self._zones = zones
         self._store = store
-        self._journal = journal
+        self._listener = listener
         # The zones whose ownership marker is being read.
         self._marker_reads_in_flight: set[str] = set()
         # For each zone whose records turned out not to be owned by dnslb, the version of the
@@ -53,13 +53,13 @@ class RelocatedOwnership:
         self._not_owned_versions: dict[str, int] = {}
         # Maps each name that an ownership marker lists, but that is no longer configured, to its
         # zone. The entry is removed once the name's records have been read.
-        self.left_behind: dict[str, str] = {}
+        self.listed_names: dict[str, str] = {}
 
     @property
     def _settings(self) -> Settings:
         return self._store.decisions.settings
 
-    def due_marker_reads(self, leads: bool, now: Now) -> list[ReadMarker]:
+    def due_marker_reads(self, is_leader: bool, now: Now) -> list[ReadMarker]:
         """Return the actions that read the ownership markers of zones whose location has changed.
 
         Until a marker shows whether dnslb still owns the zone's records, nothing else is done in
@@ -68,13 +68,15 @@ class RelocatedOwnership:
         decisions, zones = self._store.decisions, self._zones
         # A dry run need not wait for a commit: it stores nothing and claims no marker.
         settled = [
-            z for z, v in self._not_owned_versions.items() if decisions.committed >= v or not leads
+            z
+            for z, v in self._not_owned_versions.items()
+            if decisions.committed >= v or not is_leader
         ]
         for name in settled:
             del self._not_owned_versions[name]
-            zones.to_ask.add(name)
+            zones.to_request.add(name)
         due = []
-        for name in zones.to_ask:
+        for name in zones.to_request:
             if (zone := zones.by_name.get(name)) is None:
                 continue
             unknown = name in decisions.zones_with_unknown_ownership
@@ -82,11 +84,8 @@ class RelocatedOwnership:
                 zone.in_doubt = False
                 continue
             zone.in_doubt = unknown or name in self._not_owned_versions
-            if (
-                unknown
-                and name not in self._marker_reads_in_flight
-                and now.mono >= zone.not_before_mono
-            ):
+            is_reading = name in self._marker_reads_in_flight
+            if unknown and not is_reading and now.mono >= zone.not_before_mono:
                 due.append(name)
         self._marker_reads_in_flight.update(due)
         return [ReadMarker(name) for name in sorted(due)]
@@ -100,10 +99,9 @@ class RelocatedOwnership:
         if event.failure is not None:
             zone.record_marker_failure(event.failure, now)
             self._zones.recheck_zone_after_refusal(zone.name, event.failure)
-            self._journal.count("fence_failures")
-            self._journal.log("zone-error", f"zone {zone.name}: {event.failure.sentence}", now)
+            self._listener.on_marker_failed(zone.name, event.failure, now, is_claim=False)
             return frozenset()
-        zone.fence_trouble = None
+        zone.marker_errors = None
         token = event.token
         known = self._store.decisions.set_aside_rrsets(zone.name).keys()
         # A marker with `NOBODYS_EPOCH` does not prove that the records are ours, because an
@@ -136,7 +134,7 @@ class RelocatedOwnership:
         ]
         if left and all(one.zone != zone.name for one in self._store.decisions.owned.values()):
             for name in left:
-                self.left_behind[name] = zone.name
+                self.listed_names[name] = zone.name
                 self._zones.assign_name(name, zone.name)
 
     def record_reading(self, zone: ZoneState, now: Now) -> None:
@@ -148,9 +146,9 @@ class RelocatedOwnership:
         """
         capabilities = self._settings.provider_of(zone.name).capabilities
         decisions = self._store.decisions
-        for name in [n for n, z in self.left_behind.items() if z == zone.name]:
+        for name in [n for n, z in self.listed_names.items() if z == zone.name]:
             if name in zone.names_read:
-                del self.left_behind[name]
+                del self.listed_names[name]
                 for key, rrset in zone.rrsets.items():
                     if key.name == name and name not in self._settings.by_name:
                         decisions.set_owned(key, OwnedRRset(zone.name, rrset.ttl, rrset.values))
@@ -164,25 +162,16 @@ class RelocatedOwnership:
             if key.name in seen and not matches_our_write(zone.rrsets.get(key), one)
         }
         same = known.keys() - changed
-        stands = any(known[key].values for key in same if key.name in seen)
-        self._resolve_ownership(zone, same if stands else frozenset(), now)
+        has_proof = any(known[key].values for key in same if key.name in seen)
+        self._resolve_ownership(zone, same if has_proof else frozenset(), now)
 
     def _resolve_ownership(self, zone: ZoneState, ours: AbstractSet[RRsetKey], now: Now) -> None:
-        """Keep the RRsets in ``ours`` as owned, forget the zone's others, and log any loss."""
+        """Keep the RRsets in ``ours`` as owned, forget the zone's others, and report any loss."""
         decisions = self._store.decisions
         known = decisions.set_aside_rrsets(zone.name).keys()
         decisions.resolve_ownership(zone.name, ours)
         for name in {key.name for key in ours}:
             if name not in self._zones.of_owner:
                 self._zones.assign_name(name, zone.name)
-        if ours == known:
-            return
-        rest = "records that have changed since that write" if ours else "its records"
-        before = (
-            "was last written using different provider settings (server, directory, account or key)"
-        )
-        text = (
-            f"zone {zone.name} {before}. dnslb therefore treats {rest} as unmanaged, and does "
-            "not change them without approval"
-        )
-        self._journal.log("place", text, now)
+        if ours != known:
+            self._listener.on_ownership_lost(zone.name, now, is_partial=bool(ours))

@@ -32,7 +32,7 @@ def lapsed_rejections(
         balancer = context.balancers.get(name)
         if balancer is None:
             return True
-        if name in unevaluated or not writer.has_planned(name):
+        if name in unevaluated or not writer.queue.has_planned(name):
             return False
         if balancer.unsure or balancer.due_mono is not None:
             return False
@@ -55,5 +55,5 @@ def lapsed_rejections(
             return False
         return is_known(name, kind)
 
-    held = writer.history.held
+    held = writer.queue.held
     return [id_ for id_, one in operator.dropped.items() if id_ not in held and has_lapsed(one)]

@@ -6,15 +6,13 @@ import heapq
 from collections.abc import Iterator, Mapping
 
 from dnslb.decide.changes.record_diff import matches_our_write
-from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.events_and_actions import Action, VerifyPropagation
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.status import explanations
+from dnslb.decide.writes.listeners import WriteListener
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import (
-    ConfirmedRRset,
     ExpectedRRset,
     OldTtl,
     RRsetKey,
@@ -33,6 +31,18 @@ _BATCH_INTERVAL_S = 0.05
 """The time between two batches of `_ZONES_PER_BATCH` new zones for the verifier."""
 
 
+def proxied_among(zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now) -> list[ExpectedRRset]:
+    """Return the proxied RRsets among those that ``plans`` wrote and the provider has read back.
+
+    No DNS query can show their values, so the provider's API is their only verification.
+    """
+    return [
+        ExpectedRRset(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
+        for key, plan_id in plans.items()
+        if key.name in zone.behind_proxy
+    ]
+
+
 class PropagationTracker:
     """Tracks which applied changes the name servers do not return yet, and which servers lag.
 
@@ -40,16 +50,14 @@ class PropagationTracker:
     another write.
     """
 
-    def __init__(self, zones: ZoneRegistry, store: StoreClient, journal: EventLogBuffer) -> None:
+    def __init__(self, zones: ZoneRegistry, store: StoreClient, listener: WriteListener) -> None:
         self._zones = zones
         self._store = store
-        self._journal = journal
+        self._listener = listener
         self._settings = Settings()
         self._expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
         # The id of the plan of each zone's latest test write.
-        self._test_writes: dict[str, str] = {}
-        self.change_ids: dict[RRsetKey, str] = {}
-        """The id of the latest change of each RRset that awaits verification, for the log."""
+        self.test_writes: dict[str, str] = {}
         self._revisions: dict[str, int] = {}
         # The zones whose expected records changed since they were last sent to the verifier.
         self._changed: set[str] = set()
@@ -90,56 +98,30 @@ class PropagationTracker:
                 )
         self._changed.add(zone.name)
 
-    def note_test_write(self, zone: str, plan_id: str) -> None:
-        """Record that a plan only tested whether the name servers load the zone file."""
-        self._test_writes[zone] = plan_id
-
-    def confirm_proxied(
-        self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now
-    ) -> list[ExpectedRRset]:
-        """Log and return the proxied RRsets among those that the provider has just read back.
-
-        No DNS query can show their values, so the provider's API is their only verification.
-        """
-        confirmed = [
-            ExpectedRRset(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
-            for key, plan_id in plans.items()
-            if key.name in zone.behind_proxy
-        ]
-        for one in confirmed:
-            self._journal.count("published")
-            text = (
-                f"{one.key}: change verified through the provider's API; the name is proxied, "
-                "so clients do not have to wait for a TTL to expire"
-            )
-            self._log_verified(one, text, now)
-        return confirmed
-
-    def drop_outdated(self, leads: bool, now: Now) -> Iterator[None]:
+    def drop_outdated(self, is_leader: bool, now: Now) -> Iterator[None]:
         """Stop verifying the RRsets that have changed again since they were written.
 
         If this instance is no longer the leader, all verification stops.
         """
-        zones, news = self._zones.by_name, self._zones.news
-        self._is_leader = leads
-        if not leads:
+        zones, changed_zones = self._zones.by_name, self._zones.changed
+        self._is_leader = is_leader
+        if not is_leader:
             self._initially_queued_zones.clear()
         else:
             yield from self._verify_existing_records(now)
-        for name in self._expected.keys() & news if leads else list(self._expected):
+        for name in self._expected.keys() & changed_zones if is_leader else list(self._expected):
             zone = zones.get(name)
-            if zone is None or not leads:
+            if zone is None or not is_leader:
                 self._expected[name] = {}
                 self._changed.add(name)
             elif zone.revision != self._revisions.get(name):
                 self._revisions[name] = zone.revision
                 self._drop_mismatched(zone)
-        for name in news:
+        for name in changed_zones:
             if (zone := zones.get(name)) is not None:
-                zone.is_answered = name in self._initially_queued_zones and not self._expected.get(
-                    name
-                )
-        if leads and news:
+                is_pending = bool(self._expected.get(name))
+                zone.is_answered = name in self._initially_queued_zones and not is_pending
+        if is_leader and changed_zones:
             self._start_old_ttls(now)
 
     def _start_old_ttls(self, now: Now) -> None:
@@ -167,22 +149,22 @@ class PropagationTracker:
         ``is_crowded`` is true if many DNS writes are queued. Zones that the verifier is not
         querying yet are then postponed.
         """
-        zones, news = self._zones.by_name, self._zones.news
-        told = self._changed & self._watched | self._next_zones(is_crowded, now)
+        zones, changed_zones = self._zones.by_name, self._zones.changed
+        batch = self._changed & self._watched | self._next_zones(is_crowded, now)
         actions: list[Action] = [
-            VerifyPropagation(name, dict(self._expected[name])) for name in sorted(told)
+            VerifyPropagation(name, dict(self._expected[name])) for name in sorted(batch)
         ]
-        self._watched |= told
-        self._changed = self._changed - told
-        for name in told | (news - self._changed):
+        self._watched |= batch
+        self._changed = self._changed - batch
+        for name in batch | (changed_zones - self._changed):
             if self._expected.get(name, True):
                 continue
             del self._expected[name]
             self._revisions.pop(name, None)
-            self._test_writes.pop(name, None)
+            self.test_writes.pop(name, None)
             self._watched.discard(name)
             zone = zones.get(name)
-            if zone is not None and name in told:
+            if zone is not None and name in batch:
                 zone.lagging, zone.unasked, zone.unverified = (), (), None
                 zone.answered, zone.silent, zone.not_serving = (), False, ()
         return actions
@@ -216,7 +198,7 @@ class PropagationTracker:
         without a known owner are included, since at the first start they may already be correct.
         """
         zones, owned = self._zones.by_name, self._store.decisions.owned
-        for name in sorted(self._zones.news - self._initially_queued_zones):
+        for name in sorted(self._zones.changed - self._initially_queued_zones):
             if (zone := zones.get(name)) is None:
                 continue
             if self._settings.provider_of(name).unverified is not None:
@@ -249,56 +231,23 @@ class PropagationTracker:
                 del expected[key]
                 self._changed.add(zone.name)
 
-    def record_result(
-        self, sighting: VerificationReport, zone: ZoneState | None, now: Now
-    ) -> list[ExpectedRRset]:
-        """Record a report from the verifier, and return the RRsets that all name
-        servers now serve.
-        """
+    def record_report(self, report: VerificationReport, now: Now) -> None:
+        """Record what a zone's name servers return, and report the changes that are published."""
+        zone = self._zones.by_name.get(report.zone)
         if zone is None or not self._is_leader:
-            return []
-        expected = self._expected.get(sighting.zone, {})
-        published = [s for s in sighting.seen if expected.get(s.expected.key) == s.expected]
+            return
+        expected = self._expected.get(zone.name, {})
+        published = [s for s in report.seen if expected.get(s.expected.key) == s.expected]
         for seen in published:
             del expected[seen.expected.key]
-            if seen.expected.plan_id is not None:
-                self._log_published(zone.name, seen, now)
-        self._log_overdue(zone, sighting, now)
-        zone.lagging, zone.unasked = sighting.lagging, sighting.unasked
-        zone.not_serving = sighting.not_serving
-        zone.unverified, zone.answered = sighting.unverified, sighting.answered
-        zone.silent = sighting.silent
-        return [seen.expected for seen in published]
-
-    def _log_published(self, zone: str, seen: ConfirmedRRset, now: Now) -> None:
-        self._journal.count("published")
-        if seen.expected.plan_id == self._test_writes.get(zone):
-            return  # The records are unchanged, so seeing them does not show that the test passed.
-        text = (
-            f"{seen.expected.key}: verified on all queried name servers after {seen.took_s:.2f} s"
+        self._listener.on_verified(published, self.test_writes.get(zone.name), now)
+        self._listener.on_lag_report(report, zone.overdue_servers, now)
+        # An overdue server has caught up only when it lacks no change at all, even a recent one.
+        zone.overdue_servers = frozenset(
+            lag.server
+            for lag in report.lagging
+            if lag.overdue or lag.server in zone.overdue_servers
         )
-        self._log_verified(seen.expected, text, now)
-
-    def _log_verified(self, expected: ExpectedRRset, text: str, now: Now) -> None:
-        id_ = self.change_ids.pop(expected.key, "")
-        self._journal.log("published", text, now, plan=expected.plan_id, id=id_)
-
-    def _log_overdue(self, zone: ZoneState, report: VerificationReport, now: Now) -> None:
-        """Log when a name server's lag exceeds the verification timeout, and when it has caught up.
-
-        Each is logged once. The server counts as caught up only when it lacks no change at all,
-        even a recent one.
-        """
-        behind = {lag.server for lag in report.lagging}
-        overdue = {lag.server: lag for lag in report.lagging if lag.overdue}
-        before, zone.told_overdue = zone.told_overdue, (zone.told_overdue & behind) | overdue.keys()
-        for server, lag in overdue.items():
-            if server not in before:
-                text = explanations.describe_lag(zone.name, lag)
-                self._journal.log("not-published", text, now, server=server)
-        for server in sorted(before - behind):
-            text = f"name server {server} has caught up with the changes to {zone.name}"
-            is_dropped = report.queried is not None and server not in report.queried
-            if is_dropped or report.unverified is not None:
-                text = f"name server {server} is no longer queried for {zone.name}"
-            self._journal.log("caught-up", text, now, server=server)
+        zone.lagging, zone.unasked, zone.silent = report.lagging, report.unasked, report.silent
+        zone.unverified, zone.answered = report.unverified, report.answered
+        zone.not_serving = report.not_serving

@@ -18,10 +18,6 @@ from dnslb.model.dns.rate_limit import CallLimits, Cost, RoutineBudget
 from dnslb.model.dns.records import Change
 from dnslb.model.state.decision_settings import Settings
 
-WAITS_FOR_BUDGET = (
-    "the record was changed outside dnslb; restoring it is delayed, because dnslb uses at "
-    "most half of the provider's rate limit for non-urgent requests"
-)
 _GRANT_LIFETIME_S = 10.0
 _SCAN_RESERVE = 0.5
 """The share of the rate limit's burst allowance that periodic zone scans leave unused.

@@ -8,7 +8,7 @@ from dataclasses import replace
 from sys import maxsize
 from typing import NamedTuple
 
-from dnslb.decide.status.explanations import plural
+from dnslb.api.text import plural
 from dnslb.decide.zones.failure_backoff import REFUSED_S_MAX, FailureStreak, add_failure, backoff_s
 from dnslb.decide.zones.partial_changes import IsEnough, reduce_changes
 from dnslb.model.current_time import Now
@@ -23,7 +23,7 @@ _Attempt = frozenset[str]
 
 
 class _RefusedRRset(NamedTuple):
-    trouble: FailureStreak
+    streak: FailureStreak
     not_before_mono: float
     attempts: Counter[_Attempt]
     """How often each form of the change was refused when it was sent alone."""
@@ -106,15 +106,15 @@ class RefusalQuarantine:
         if self._disproved_blockers:
             self._disproved_blockers.intersection_update(blockers.values())
 
-    def is_explained_by_blocker(self, changes: Collection[Change], failure: Failure) -> bool:
-        """Return whether a problem that the readiness check found earlier explains this failed
-        write.
+    def is_refusal(self, changes: Collection[Change], failure: Failure) -> bool:
+        """Return whether a failed write was refused, and so does not count against the whole zone.
 
-        If so, the failure does not count against the whole zone. This is needed because some
-        refusals look like other failures. For example, Knot does not sign its refusal, so the
-        write's outcome is reported as unknown.
+        Some refusals look like other failures. For example, Knot does not sign its refusal, so the
+        write's outcome is reported as unknown. Such a failure counts as a refusal if a problem that
+        the readiness check found explains it.
         """
-        return failure.kind in ("unknown", "temporary") and bool(self._blockers_of(changes))
+        is_unclear = failure.kind in ("unknown", "temporary")
+        return failure.kind == "refused" or (is_unclear and bool(self._blockers_of(changes)))
 
     def _blockers_of(self, changes: Iterable[Change]) -> set[Blocker]:
         found = (self._blockers.get(change.key) for change in changes)
@@ -186,13 +186,15 @@ class RefusalQuarantine:
 
     def _next_batch(self, units: _Units, blocked: Collection[RRsetKey]) -> list[RRsetKey]:
         """Return the RRsets that are not quarantined, or as many as the search allows."""
-        sound = sorted(unit for unit in units if unit not in blocked and unit not in self._refused)
+        eligible = sorted(
+            unit for unit in units if unit not in blocked and unit not in self._refused
+        )
         if self._is_split:
-            rtype = min((unit.rtype for unit in sound), default="")
-            sound = [unit for unit in sound if unit.rtype == rtype]
-        if len(sound) < 2:
+            rtype = min((unit.rtype for unit in eligible), default="")
+            eligible = [unit for unit in eligible if unit.rtype == rtype]
+        if len(eligible) < 2:
             self._batch_size_max = None
-        return sound[: self._batch_size_max]
+        return eligible[: self._batch_size_max]
 
     def _next_retry(self, units: _Units, blocked: set[RRsetKey], now: Now) -> list[RRsetKey]:
         """Return the quarantined RRset that has waited longest, if one is due."""
@@ -212,7 +214,7 @@ class RefusalQuarantine:
 
     def _last_tried(self, unit: RRsetKey) -> tuple[float, RRsetKey]:
         refused = self._refused.get(unit)
-        return float("-inf") if refused is None else refused.trouble.last_wall, unit
+        return float("-inf") if refused is None else refused.streak.last_wall, unit
 
     def record_refusal(self, changes: Collection[Change], failure: Failure, now: Now) -> bool:
         """Record a write that the provider refused, and return whether the zone may be written
@@ -231,9 +233,9 @@ class RefusalQuarantine:
             if not self._is_split and len({unit.rtype for unit in units}) > 1:
                 self._is_split, self._batch_size_max = True, None
                 return True
-            may_go_on = self._has_accepted or self._batch_size_max is not None
+            may_continue = self._has_accepted or self._batch_size_max is not None
             self._has_accepted, self._batch_size_max = False, len(units) // 2
-            return may_go_on
+            return may_continue
         if not withdrawals:
             self._batch_size_max = None
         self._quarantine(*units.popitem(), failure, now)
@@ -244,15 +246,15 @@ class RefusalQuarantine:
     ) -> None:
         """Make an RRset wait, because the provider refused a write of that RRset alone."""
         before = self._refused.get(unit)
-        trouble = add_failure(before.trouble if before else None, failure, now)
+        streak = add_failure(before.streak if before else None, failure, now)
         attempts = before.attempts if before else Counter()
         attempts[_attempt(changes)] += 1
-        wait_s, is_prompt = backoff_s(trouble.failures, failure), False
+        wait_s, is_prompt = backoff_s(streak.failures, failure), False
         if _withdraws(changes) and not self._blockers_of(changes):
             times = attempts[_attempt(changes)]
             wait_s = backoff_s(times, failure, WITHDRAWAL_PROMPT_RETRIES)
             is_prompt = times <= WITHDRAWAL_PROMPT_RETRIES
-        self._refused[unit] = _RefusedRRset(trouble, now.mono + wait_s, attempts)
+        self._refused[unit] = _RefusedRRset(streak, now.mono + wait_s, attempts)
         self._blocked_until_mono |= dict.fromkeys(self._blockers_of(changes), now.mono + wait_s)
         if failure.refused_s_max is not None and not is_prompt:
             # A retry of any one refused RRset shows whether the common cause is fixed. Give them
@@ -280,7 +282,7 @@ class RefusalQuarantine:
         for unit in units:
             self._withdrawal_batch_max.pop(unit, None)
             if (refused := self._refused.get(unit)) is not None:
-                self._refused[unit] = _RefusedRRset(refused.trouble, float("-inf"), Counter())
+                self._refused[unit] = _RefusedRRset(refused.streak, float("-inf"), Counter())
         if completed := self._refused.keys() & (units.keys() - self._reduced):
             self._refused = {u: one for u, one in self._refused.items() if u not in completed}
             self._is_split &= bool(self._refused)
@@ -330,8 +332,8 @@ class RefusalQuarantine:
         """
         if not self._refused:
             return None
-        unit = min(self._refused, key=lambda unit: (self._refused[unit].trouble.since_wall, unit))
-        trouble = self._refused[unit].trouble
+        unit = min(self._refused, key=lambda unit: (self._refused[unit].streak.since_wall, unit))
+        streak = self._refused[unit].streak
         more = len(self.names) - 1
         others = f" and {plural(more, 'other name')}" if more else ""
-        return replace(trouble, error=f"{unit.name}{others}: {trouble.error}")
+        return replace(streak, error=f"{unit.name}{others}: {streak.error}")

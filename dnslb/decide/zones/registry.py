@@ -21,10 +21,7 @@ from dnslb.decide.zones.work_queues import NEVER, DueTimes, WorkQueue
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import (
-    Failure,
-    RRsetKey,
-)
+from dnslb.model.dns.records import Failure, RRsetKey
 from dnslb.model.dns.writable_rrsets import failover_rrsets
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import plain_name
@@ -46,7 +43,7 @@ class _ProviderState:
     other.
     """
 
-    searches: int = 0
+    lookups: int = 0
     """The number of zone lookups in flight."""
     read_from_mono: float = float("-inf")
     """Until this time, reads of the provider's zones wait for the zone lookups that are
@@ -64,11 +61,11 @@ class _ProviderState:
 class _ZoneLookup:
     """The state of the lookup for the zone that contains one name."""
 
-    asked: _ProviderState | None = None
+    pending_at: _ProviderState | None = None
     """The provider whose response is pending; None if no lookup is in flight."""
     missing: bool = False
     """Whether the provider has no zone for the name."""
-    trouble: FailureStreak | None = None
+    streak: FailureStreak | None = None
     """The consecutive failures of this zone lookup; None if it is not failing."""
     was_deferred: bool = False
     """Whether this lookup was already postponed once at the provider's request.
@@ -117,9 +114,9 @@ class ZoneRegistry:
         self._is_clean_takeover = False
         # The zones that changed, came due or were removed; the controller's next pass processes
         # only these zones.
-        self.news: set[str] = set()
+        self.changed: set[str] = set()
         # The zones that may need a read or a marker claim.
-        self.to_ask: set[str] = set()
+        self.to_request: set[str] = set()
         self._due = DueTimes()
         self._paused: set[str] = set()
         """The zones whose ownership marker is not claimed yet because an operator paused their DNS
@@ -178,23 +175,19 @@ class ZoneRegistry:
 
     def begin_pass(self, mono: float) -> None:
         """Start a controller pass by queueing the zones whose timers are due."""
-        self.news.update(self._due.pop_due(mono), self.pacing.issue_grants(mono))
-        self.to_ask |= self.news
-        for contact in self._provider_states.values():
-            self.to_ask.update(contact.waiting.pop_due(mono if contact.searches else NEVER))
+        self.changed.update(self._due.pop_due(mono), self.pacing.issue_grants(mono))
+        self.to_request |= self.changed
+        for provider in self._provider_states.values():
+            self.to_request.update(provider.waiting.pop_due(mono if provider.lookups else NEVER))
 
     def end_pass(self, mono: float) -> None:
         """End a controller pass by rescheduling the zones that it processed."""
         upload_s = self._settings.upload_interval_s
-        for name in self.news:
+        for name in self.changed:
             zone = self.by_name.get(name)
-            due = (
-                NEVER
-                if zone is None
-                else zone.next_due(self._read_interval_s(zone), upload_s, mono)
-            )
+            due = zone.next_due(self._read_interval_s(zone), upload_s, mono) if zone else NEVER
             self._due.put(name, due)
-        self.news.clear()
+        self.changed.clear()
 
     def _read_interval_s(self, zone: ZoneState) -> float:
         """Return the interval between two reads of a zone.
@@ -243,7 +236,7 @@ class ZoneRegistry:
                 self._lookup_due_mono = float("-inf")
 
     def recheck_zone_after_refusal(self, zone: str, failure: Failure) -> None:
-        """After a zone-wide refusal, check whether the zone still exists.
+        """Check whether a zone still exists, if ``failure`` is a zone-wide refusal.
 
         Looking up one name is enough: if it has moved, the others are looked up too.
         """
@@ -257,7 +250,7 @@ class ZoneRegistry:
         if before is not None and before != zone:
             self._names_by_zone[before].discard(name)
             self.by_name[before].forget(name)
-            self.news.add(before)
+            self.changed.add(before)
             self._drop_empty()
         self.of_owner[name] = zone
         self._names_by_zone.setdefault(zone, set()).add(name)
@@ -265,24 +258,24 @@ class ZoneRegistry:
             self.by_name[zone] = ZoneState(zone, read_after_mono=self._read_after_mono(zone))
         if before is not None and before != zone:
             self.by_name[zone].came_from[name] = before
-        self.news.add(zone)
+        self.changed.add(zone)
 
     def _remove_lookup(self, name: str) -> None:
-        if (search := self._lookups.pop(name, None)) is not None:
-            self._finish_lookup_request(search)
+        if (lookup := self._lookups.pop(name, None)) is not None:
+            self._finish_lookup_request(lookup)
             self._names_without_zone.discard(name)
 
-    def _finish_lookup_request(self, search: _ZoneLookup) -> None:
-        if search.asked is not None:
-            search.asked.searches -= 1
-            search.asked = None
+    def _finish_lookup_request(self, lookup: _ZoneLookup) -> None:
+        if lookup.pending_at is not None:
+            lookup.pending_at.lookups -= 1
+            lookup.pending_at = None
 
     def _drop_empty(self) -> None:
         for zone in [z for z, owners in self._names_by_zone.items() if not owners]:
             if not self.by_name[zone].outstanding:
                 del self._names_by_zone[zone], self.by_name[zone]
                 self.pacing.forget(zone)
-                self.news.add(zone)
+                self.changed.add(zone)
 
     def check_zone_provider(self, name: str, result: str | Failure | None) -> str | Failure | None:
         """Return a lookup's result, or a failure if the zone is assigned to a different provider.
@@ -291,23 +284,23 @@ class ZoneRegistry:
         """
         if not isinstance(result, str):
             return result
-        asked, owner = self._settings.provider_of(name), self._settings.provider_of(result)
-        if asked is owner:
+        queried, owner = self._settings.provider_of(name), self._settings.provider_of(result)
+        if queried is owner:
             return result
         whose = f"provider {owner.name}" if owner.name else "no provider"
         name, result = plain_name(name), plain_name(result)
         step = (
-            f"if provider {asked.name} should manage {result}, add that zone to the provider's "
+            f"if provider {queried.name} should manage {result}, add that zone to the provider's "
             "`zones` setting"
         )
         if owner.name:
             step = (
-                f"remove {name} from the `zones` setting of provider {asked.name}, or move "
+                f"remove {name} from the `zones` setting of provider {queried.name}, or move "
                 f"{result} to that setting"
             )
         return Failure(
             "refused",
-            f"provider {asked.name} hosts this name in zone {result}, but the configuration "
+            f"provider {queried.name} hosts this name in zone {result}, but the configuration "
             f"assigns that zone to {whose}: {step}",
         )
 
@@ -317,10 +310,10 @@ class ZoneRegistry:
         Each error is logged once until a lookup succeeds, because thousands of names can fail for
         the same reason.
         """
-        search = self._lookups.get(name)
-        if search is None:
+        lookup = self._lookups.get(name)
+        if lookup is None:
             return False
-        self._finish_lookup_request(search)
+        self._finish_lookup_request(lookup)
         if not isinstance(result, Failure):
             self._logged_errors.clear()
         if isinstance(result, str):
@@ -334,63 +327,58 @@ class ZoneRegistry:
             if result is None:
                 self.by_name[self.of_owner[name]].missing = True
             return False
-        if result is not None and self._defer_lookup(search, result, now):
+        if result is not None and self._defer_lookup(lookup, result, now):
             return False
         self._names_without_zone.add(name)
         if result is None:
-            search.missing, search.trouble = True, None
+            lookup.missing, lookup.streak = True, None
             wait_s = max(_UNSERVED_RETRY_S, self.pacing.search_interval_s(name))
-            search.not_before_mono = now.mono + wait_s
         else:
-            search.missing, search.trouble = False, add_failure(search.trouble, result, now)
-            self._record_outage_failure(name, search.trouble, result)
-            wait_s = backoff_s(search.trouble.failures, result, prompt_retries=1)
-            search.not_before_mono = now.mono + wait_s
-        self._lookup_due_mono = min(self._lookup_due_mono, search.not_before_mono)
+            lookup.missing, lookup.streak = False, add_failure(lookup.streak, result, now)
+            self.record_outage_failure(name, lookup.streak, result)
+            wait_s = backoff_s(lookup.streak.failures, result, prompt_retries=1)
+        lookup.not_before_mono = now.mono + wait_s
+        self._lookup_due_mono = min(self._lookup_due_mono, lookup.not_before_mono)
         if result is None or result.sentence in self._logged_errors:
             return False
         self._logged_errors.add(result.sentence)
         return True
 
-    def _defer_lookup(self, search: _ZoneLookup, failure: Failure, now: Now) -> bool:
+    def _defer_lookup(self, lookup: _ZoneLookup, failure: Failure, now: Now) -> bool:
         """Schedule one silent retry of a zone lookup if the provider only asked for a short wait.
 
         Returns whether a retry was scheduled. Such a wait is normal: for example, dnslb does not
         read a zone file within a second of an edit.
         """
         wait_s = failure.retry_after_s
-        if search.was_deferred or search.trouble or wait_s is None or wait_s > _DEFERRAL_S_MAX:
+        if lookup.was_deferred or lookup.streak or wait_s is None or wait_s > _DEFERRAL_S_MAX:
             return False
-        search.was_deferred, search.not_before_mono = True, now.mono + wait_s
-        self._lookup_due_mono = min(self._lookup_due_mono, search.not_before_mono)
+        lookup.was_deferred, lookup.not_before_mono = True, now.mono + wait_s
+        self._lookup_due_mono = min(self._lookup_due_mono, lookup.not_before_mono)
         return True
 
-    def record_provider_result(
-        self, zone: str, failure: Failure | None, trouble: FailureStreak | None
-    ) -> None:
-        """Record whether a provider call for a zone succeeded.
+    def record_provider_success(self, zone: str) -> None:
+        """Record that a provider call for a zone succeeded.
 
         When a provider recovers from an outage, its first successful call ends the back-off of all
         zones and lookups that began to fail during that outage. A zone that fails while the
         provider's other zones succeed keeps backing off.
         """
-        if failure is not None:
-            self._record_outage_failure(zone, trouble, failure)
-            return
-        contact = self._provider_state(zone)
-        missed, contact.missed = contact.missed - {zone}, set()
+        provider = self._provider_state(zone)
+        missed, provider.missed = provider.missed - {zone}, set()
         for name in missed:
             if (other := self.by_name.get(name)) is not None:
                 other.not_before_mono = float("-inf")
-                self.news.add(name)
-            if (search := self._lookups.get(name)) is not None:
-                search.not_before_mono = float("-inf")
+                self.changed.add(name)
+            if (lookup := self._lookups.get(name)) is not None:
+                lookup.not_before_mono = float("-inf")
                 self._lookup_due_mono = float("-inf")
 
-    def _record_outage_failure(
-        self, name: str, trouble: FailureStreak | None, failure: Failure
+    def record_outage_failure(
+        self, name: str, streak: FailureStreak | None, failure: Failure
     ) -> None:
-        is_first = trouble is not None and trouble.failures == 1
+        """Remember a zone or name that has begun to fail, possibly because its provider is down."""
+        is_first = streak is not None and streak.failures == 1
         if is_first and failure.kind == "temporary" and failure.retry_after_s is None:
             self._provider_state(name).missed.add(name)
 
@@ -400,8 +388,12 @@ class ZoneRegistry:
 
     def failing_lookups(self) -> dict[str, FailureStreak]:
         """Return the names whose zone lookup is failing, with their failures."""
-        found = ((name, self._lookups[name].trouble) for name in sorted(self._names_without_zone))
-        return {name: trouble for name, trouble in found if trouble is not None}
+        found = ((name, self._lookups[name].streak) for name in sorted(self._names_without_zone))
+        return {name: streak for name, streak in found if streak is not None}
+
+    def zone_of(self, name: str) -> ZoneState | None:
+        """Return the zone that contains ``name``, or None if it is not known."""
+        return self.by_name.get(self.of_owner.get(name, ""))
 
     def names_in(self, zone: str) -> frozenset[str]:
         return frozenset(self._names_by_zone.get(zone, ()))
@@ -412,79 +404,80 @@ class ZoneRegistry:
 
     def has_addresses(self, name: str) -> bool:
         """Return whether ``name`` is known to have address records that could be withdrawn."""
-        zone = self.by_name.get(self.of_owner.get(name, ""))
+        zone = self.zone_of(name)
         return zone is not None and any((name, t) in zone.rrsets for t in MANAGED_RTYPES)
 
     def due_requests(
-        self, token: FencingToken | None, now: Now, pauses: Collection[str] = ()
+        self, token: FencingToken | None, now: Now, pauses: Collection[str]
     ) -> list[Action]:
         """Return the zone lookups, marker claims and reads that are due.
 
         ``token`` is what a zone's ownership marker must hold before the zone is read, or None
         without a lease. ``pauses`` has the scopes of all pauses.
         """
-        settings = self._settings
         if self._paused and (scopes := frozenset(pauses)) != self._pauses:
-            self.to_ask |= self._paused
+            self.to_request |= self._paused
             self._paused, self._pauses = set(), scopes
-        actions: list[Action] = []
-        if now.mono >= self._lookup_due_mono:
-            names = [
-                n
-                for n, s in self._lookups.items()
-                if s.asked is None and now.mono >= s.not_before_mono
-            ]
-            # Look up new names first, grouped by zone, so that each zone is read and written once.
-            names.sort(key=lambda n: (n in self.of_owner, n.split(".")[::-1]))
-            for name in names:
-                self._lookups[name].asked = contact = self._provider_state(name)
-                contact.searches += 1
-                contact.read_from_mono = now.mono + _LOOKUP_WAIT_S_MAX
-            if names:
-                actions.append(FindZones(tuple(names)))
-                repeated = [name for name in names if self._lookups[name].missing]
-                self.pacing.record_searches(repeated, now.mono)
-            self._lookup_due_mono = min(
-                (s.not_before_mono for s in self._lookups.values() if s.asked is None),
-                default=float("inf"),
-            )
-        to_ask, self.to_ask = sorted(self.to_ask), set()
-        for i, name in enumerate(to_ask):
+        actions = self._start_lookups(now.mono) if now.mono >= self._lookup_due_mono else []
+        for name in sorted(self.to_request):
             if len(actions) >= _REQUESTS_PER_PASS:
-                self.to_ask.update(to_ask[i:])
                 break
-            zone, members = self.by_name.get(name), self._names_by_zone.get(name)
-            if zone is None or zone.in_doubt or not members:
+            self.to_request.remove(name)
+            zone = self.by_name.get(name)
+            if zone is None or zone.in_doubt or not self._names_by_zone.get(name):
                 continue
-            marked = settings.provider_of(name).capabilities.marked
             if (wait_until_mono := self._lookup_wait_until_mono(zone)) > now.mono:
                 self._provider_state(name).waiting.put(name, wait_until_mono)
-            elif (
-                marked
-                and token is not None
-                and zone.fence != token
-                and self._may_claim_marker(name, pauses)
-            ):
-                if zone.needs_marker_claim(token, now.mono):
-                    zone.taking = token
-                    # The ownership marker may not have room for all names. List the names that are
-                    # no longer configured first, because the configuration cannot supply them if
-                    # the state is lost.
-                    names = sorted(members, key=lambda one: (one in settings.by_name, one))
-                    actions.append(ClaimMarker(name, token, tuple(names)))
-            elif zone.needs_reading(members, self._read_interval_s(zone), now.mono):
-                if not self.pacing.may_read(name, self._routine_read_kind(zone, members), now.mono):
-                    continue
-                scan = not (zone.touched or zone.is_unread(members))
-                zone.begin_reading()
-                configured = self._to_probe(name, members)
-                actions.append(ReadZone(name, frozenset(members), scan, configured))
-                self.news.add(name)
+            elif token is not None and zone.fence != token and self._may_claim_marker(name, pauses):
+                actions += self._start_claim(zone, token, now.mono)
+            else:
+                actions += self._start_read(zone, now.mono)
         return actions
 
+    def _start_lookups(self, mono: float) -> list[Action]:
+        """Return the request for the zone lookups that are due."""
+        idle = {n: one.not_before_mono for n, one in self._lookups.items() if not one.pending_at}
+        self._lookup_due_mono = min((at for at in idle.values() if at > mono), default=NEVER)
+        if not (names := [name for name, at in idle.items() if at <= mono]):
+            return []
+        # Look up new names first, grouped by zone, so that each zone is read and written once.
+        names.sort(key=lambda n: (n in self.of_owner, n.split(".")[::-1]))
+        for name in names:
+            self._lookups[name].pending_at = provider = self._provider_state(name)
+            provider.lookups += 1
+            provider.read_from_mono = mono + _LOOKUP_WAIT_S_MAX
+        self.pacing.record_searches([name for name in names if self._lookups[name].missing], mono)
+        return [FindZones(tuple(names))]
+
+    def _start_claim(self, zone: ZoneState, token: FencingToken, mono: float) -> list[Action]:
+        """Return the request to claim the zone's ownership marker, if that is due."""
+        if not zone.needs_marker_claim(token, mono):
+            return []
+        zone.claiming = token
+        # The ownership marker may not have room for all names. List the names that are no longer
+        # configured first, because the configuration cannot supply them if the state is lost.
+        names = sorted(self.names_in(zone.name), key=lambda n: (n in self._settings.by_name, n))
+        return [ClaimMarker(zone.name, token, tuple(names))]
+
+    def _start_read(self, zone: ZoneState, mono: float) -> list[Action]:
+        """Return the request to read the zone, if that is due and the rate limit allows it."""
+        name, members = zone.name, self._names_by_zone[zone.name]
+        is_due = zone.needs_reading(members, self._read_interval_s(zone), mono)
+        if not (
+            is_due and self.pacing.may_read(name, self._routine_read_kind(zone, members), mono)
+        ):
+            return []
+        scan = not (zone.touched or zone.is_unread(members))
+        zone.begin_reading()
+        self.changed.add(name)
+        return [ReadZone(name, frozenset(members), scan, self._to_probe(name, members))]
+
     def _may_claim_marker(self, zone: str, pauses: Collection[str]) -> bool:
-        """Return whether the marker may be written. A paused zone is only read, as in a dry run."""
-        scopes = covering_scopes(self._settings.provider_of(zone).name, zone) if pauses else ()
+        """Return whether the zone has a marker that may be written. A paused zone is only read."""
+        provider = self._settings.provider_of(zone)
+        if not provider.capabilities.marked:
+            return False
+        scopes = covering_scopes(provider.name, zone) if pauses else ()
         if not any(scope in pauses for scope in scopes):
             return True
         self._paused.add(zone)
@@ -499,21 +492,21 @@ class ZoneRegistry:
         """
         if not zone.is_unread(members):
             return RoutineWork.RECHECK if zone.touched else RoutineWork.SCAN
-        is_retry = zone.read_trouble is not None and self.pacing.has_unfinished_read(zone.name)
+        is_retry = zone.read_errors is not None and self.pacing.has_unfinished_read(zone.name)
         return RoutineWork.RECHECK if is_retry and members <= zone.names_read else None
 
     def prioritize_read(self, zone: str) -> None:
         """Exempt the zone's next read from rate limit pacing, since a change is waiting for it."""
         self.pacing.exempt_read(zone)
-        self.to_ask.add(zone)
+        self.to_request.add(zone)
 
     def _lookup_wait_until_mono(self, zone: ZoneState) -> float:
         """Return the time until which a zone's requests wait for pending zone lookups."""
-        contact = self._provider_state(zone.name)
-        if not contact.searches or (zone.stale and zone.read_mono is not None):
+        provider = self._provider_state(zone.name)
+        if not provider.lookups or (zone.stale and zone.read_mono is not None):
             return float("-inf")
         last_mono = float("-inf") if zone.read_mono is None else zone.read_mono
-        return max(contact.read_from_mono, last_mono + _LOOKUP_WAIT_S_MAX)
+        return max(provider.read_from_mono, last_mono + _LOOKUP_WAIT_S_MAX)
 
     def _read_after_mono(self, zone: str) -> float:
         """Return the time after which the previous lease holder can have no write in flight.
@@ -521,8 +514,8 @@ class ZoneRegistry:
         See `safety.md` 2.4.
         """
         capabilities = self._settings.provider_of(zone).capabilities
-        calm = capabilities.fenced or self._is_clean_takeover
-        return self._writer_since_mono + (0.0 if calm else capabilities.write_s_max)
+        is_settled = capabilities.fenced or self._is_clean_takeover
+        return self._writer_since_mono + (0.0 if is_settled else capabilities.write_s_max)
 
     def invalidate(self, zones: Collection[str], clean: bool, mono: float) -> None:
         """Schedule a new ownership marker claim and a new read for each of ``zones``.
@@ -531,21 +524,19 @@ class ZoneRegistry:
         means that no other instance had a write in flight.
         """
         self._writer_since_mono, self._is_clean_takeover = mono, clean
-        self.news.update(zones)
+        self.changed.update(zones)
         for name in zones:
             # The zone is missing if its provider was removed.
             if (zone := self.by_name.get(name)) is not None:
                 zone.on_lease_acquired(self._read_after_mono(name))
-        for search in self._lookups.values():
-            search.not_before_mono = float("-inf")
-        self._lookup_due_mono = float("-inf")
+        self._end_lookup_backoff()
 
     def on_lease_lost(self) -> None:
         """Clear the provider failures of the zones that changed in this controller pass.
 
         This instance is not the leader, and the leader reports its own failures.
         """
-        for name in self.news & self.by_name.keys():
+        for name in self.changed & self.by_name.keys():
             self.by_name[name].on_lease_lost()
 
     def mark_possibly_changed(self, zones: Iterable[str]) -> None:
@@ -553,7 +544,7 @@ class ZoneRegistry:
         for name in zones:
             if (zone := self.by_name.get(name)) is not None:
                 zone.mark_possibly_changed()
-                self.news.add(name)
+                self.changed.add(name)
 
     def reread(self, names: AbstractSet[str]) -> None:
         """Read zones again now and end all back-off; ``names`` are zones, or names in them."""
@@ -564,29 +555,28 @@ class ZoneRegistry:
     def end_backoff(self) -> None:
         """End all back-off and repeat all zone lookups, because a failure's cause may be gone."""
         for zone in self.by_name.values():
-            if (
-                zone.stale
-                or zone.not_before_mono > float("-inf")
-                or zone.current_failure is not None
-            ):
+            if zone.stale or zone.not_before_mono > float("-inf") or zone.current_failure:
                 zone.not_before_mono = float("-inf")
                 zone.quarantine.retry()
-                self.news.add(zone.name)
+                self.changed.add(zone.name)
         self.repeat_lookups(self.of_owner)
-        for search in self._lookups.values():
-            search.not_before_mono = float("-inf")
+        self._end_lookup_backoff()
+
+    def _end_lookup_backoff(self) -> None:
+        for lookup in self._lookups.values():
+            lookup.not_before_mono = float("-inf")
         self._lookup_due_mono = float("-inf")
 
     def not_served_reason(self, name: str) -> str:
         """Return why DNS does not serve the records published at ``name``; "" if no reason is
         known.
         """
-        zone = self.by_name.get(self.of_owner.get(name, ""))
+        zone = self.zone_of(name)
         if zone is None:
-            search = self._lookups.get(name)
-            if search is not None and search.trouble is not None:
-                return f"the zone lookup failed: {search.trouble.error.rstrip('.')}"
-            return "the provider has no zone for it" if search and search.missing else ""
+            lookup = self._lookups.get(name)
+            if lookup is not None and lookup.streak is not None:
+                return f"the zone lookup failed: {lookup.streak.error.rstrip('.')}"
+            return "the provider has no zone for it" if lookup and lookup.missing else ""
         if zone.missing:
             return f"zone {zone.name} no longer exists at the provider"
         if name in zone.came_from:
@@ -626,12 +616,12 @@ class ZoneRegistry:
         They do if the name's zone was deleted, or if the name has moved to a zone that has not been
         read yet.
         """
-        zone = self.by_name.get(self.of_owner.get(name, ""))
+        zone = self.zone_of(name)
         return zone is not None and (zone.missing or name in zone.came_from)
 
     def published(self, name: str) -> tuple[str, ...] | None:
         """Return the addresses at ``name`` as last read or written; None if it was never read."""
-        zone = self.by_name.get(self.of_owner.get(name, ""))
+        zone = self.zone_of(name)
         if zone is None or name not in zone.names_read:
             return None
         if name in zone.hidden:
@@ -641,22 +631,14 @@ class ZoneRegistry:
 
     def ttl(self, name: str) -> int | None:
         """Return the TTL of the address records at ``name`` as last read or written, or None."""
-        zone = self.by_name.get(self.of_owner.get(name, ""))
+        zone = self.zone_of(name)
         keys = self._keys_of(name)
         found = [zone.rrsets[key].ttl for key in keys if key in zone.rrsets] if zone else []
         return max(found, default=None)
 
-    def is_ready_to_plan(self, zone: ZoneState) -> bool:
-        """Return whether the zone's cached records are current enough for planning changes.
-
-        A periodic re-read in progress does not prevent planning, because a zone's reads and writes
-        run in the order in which they were requested.
-        """
-        return not zone.is_unread(frozenset())
-
     def next_due(self, mono: float) -> float:
         due = [self._due.soonest, self.pacing.due_mono]
-        due += [contact.waiting.soonest for contact in self._provider_states.values()]
+        due += [provider.waiting.soonest for provider in self._provider_states.values()]
         if self._lookup_due_mono > mono:
             due.append(self._lookup_due_mono)
         return min(due, default=float("inf"))

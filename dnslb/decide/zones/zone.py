@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Set as AbstractSet
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backoff_s
 from dnslb.decide.zones.quarantine import RefusalQuarantine
@@ -27,7 +27,6 @@ from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import is_within, plain_name
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import ZoneView
 
 _UNCONFIRMED_WRITES_MAX = 4
 """How many earlier writes with an unknown outcome are remembered per RRset.
@@ -35,8 +34,18 @@ _UNCONFIRMED_WRITES_MAX = 4
 A small number is enough, because only a few writes can be in flight at once.
 """
 
-GATED_WAIT_S = 0.05
+_GATED_WAIT_S = 0.05
 """The delay before a retry if a write was not sent because the lease may have been lost."""
+
+Approvals = Mapping[str, tuple[RRsetKey, frozenset[str]]]
+"""The approvals that a write consumes: the RRset and the addresses for each held change's id."""
+WriteBlock = Literal[
+    "dry-run", "no-lease", "startup", "unclaimed", "in-flight", "back-off", "interval", "rate-limit"
+]
+"""Why a zone's planned changes are not being sent.
+
+"unclaimed" refers to the ownership marker, and "interval" to the minimum time between writes.
+"""
 
 
 class UnconfirmedWrite(NamedTuple):
@@ -56,7 +65,7 @@ class ZoneState:
     then it may be written. A failed read or write makes it stale again, and starts a back-off.
 
     Reads and writes fail separately: a zone that can be read may still refuse writes. Only a
-    successful write, or having nothing left to write, clears ``write_trouble``.
+    successful write, or having nothing left to write, clears ``write_errors``.
     """
 
     name: str
@@ -90,7 +99,7 @@ class ZoneState:
     """
     outstanding: dict[str, Plan] = field(default_factory=dict)
     """The writes in flight, by plan id."""
-    left_behind: set[str] = field(default_factory=set)
+    abandoned: set[str] = field(default_factory=set)
     """The ids of writes still in flight to the zone's previous server or account.
 
     Their outcome is ignored.
@@ -102,11 +111,11 @@ class ZoneState:
     """
     fence: FencingToken | None = None
     """The fencing token that the zone's ownership marker is known to hold."""
-    taking: FencingToken | None = None
+    claiming: FencingToken | None = None
     """The fencing token that is being written to the marker."""
-    fence_trouble: FailureStreak | None = None
-    read_trouble: FailureStreak | None = None
-    write_trouble: FailureStreak | None = None
+    marker_errors: FailureStreak | None = None
+    read_errors: FailureStreak | None = None
+    write_errors: FailureStreak | None = None
     quarantine: RefusalQuarantine = field(default_factory=RefusalQuarantine)
     not_before_mono: float = float("-inf")
     """The end of the back-off after a failure."""
@@ -114,12 +123,12 @@ class ZoneState:
     pause_s: float = 0.0
     """The current minimum time between two writes."""
     success_wall: float | None = None
-    blocked: str | None = None
+    blocked: WriteBlock | None = None
     """Why the zone's planned changes are not being sent; None if nothing blocks them."""
     revision: int = 0
     """Incremented whenever ``rrsets`` changes."""
-    told_overdue: frozenset[str] = frozenset()
-    """The name servers that have been logged as overdue."""
+    overdue_servers: frozenset[str] = frozenset()
+    """The name servers that exceeded the verification timeout, and still lack some change."""
     lagging: tuple[ServerLag, ...] = ()
     """The lagging name servers; this and the next four fields are copied from
     `VerificationReport`.
@@ -173,17 +182,17 @@ class ZoneState:
         self.read_after_mono = read_after_mono
         self.reading_is_void = self.reading
         self.not_before_mono = float("-inf")
-        self.fence = self.taking = self.fence_trouble = None
+        self.fence = self.claiming = self.marker_errors = None
 
     def on_lease_lost(self) -> None:
         """Clear the zone's failures and lag reports after losing the lease.
 
         This instance no longer reads or writes the zone, so no later success would ever clear them.
         """
-        self.fence_trouble = self.read_trouble = self.write_trouble = None
+        self.marker_errors = self.read_errors = self.write_errors = None
         self.lagging, self.unasked, self.answered, self.silent = (), (), (), False
         self.not_serving = ()
-        self.told_overdue = frozenset()
+        self.overdue_servers = frozenset()
         self.quarantine.retain_only(())
         self._note_blockers({})
 
@@ -194,7 +203,7 @@ class ZoneState:
         """
         self.touched = True
         self.quarantine.retry()
-        if self.fence_trouble or self.read_trouble:
+        if self.marker_errors or self.read_errors:
             self.not_before_mono = float("-inf")
 
     def begin_reading(self) -> None:
@@ -222,7 +231,7 @@ class ZoneState:
 
         It is claimed once per lease, and again after a write finds it missing (`safety.md` 2.2).
         """
-        return self.fence != token and self.taking is None and mono >= self.not_before_mono
+        return self.fence != token and self.claiming is None and mono >= self.not_before_mono
 
     def record_marker_claim(self, token: FencingToken, failure: Failure | None, now: Now) -> None:
         """Record the result of claiming the zone's ownership marker.
@@ -230,23 +239,26 @@ class ZoneState:
         After a successful claim the zone must be read again, because another writer may have
         changed it since the last read.
         """
-        self.taking = None
+        self.claiming = None
         if failure is None:
-            self.fence, self.fence_trouble, self.stale = token, None, True
-            return
-        if failure.kind == "gated":
-            self.not_before_mono = max(self.not_before_mono, now.mono + GATED_WAIT_S)
-            return
-        self.record_marker_failure(failure, now)
+            self.fence, self.marker_errors, self.stale = token, None, True
+        elif failure.kind == "gated":
+            self.wait_for_lease(now)
+        else:
+            self.record_marker_failure(failure, now)
+
+    def wait_for_lease(self, now: Now) -> None:
+        """Delay the next request briefly, because the last one was not sent for lack of a lease."""
+        self.not_before_mono = max(self.not_before_mono, now.mono + _GATED_WAIT_S)
 
     def record_marker_failure(self, failure: Failure, now: Now) -> None:
         """Record a failure to read or claim the ownership marker, and back off."""
-        self.fence_trouble = add_failure(self.fence_trouble, failure, now)
-        self._back_off(self.fence_trouble, failure, now)
+        self.marker_errors = add_failure(self.marker_errors, failure, now)
+        self._back_off(self.marker_errors, failure, now)
 
-    def _back_off(self, trouble: FailureStreak, failure: Failure, now: Now) -> None:
+    def _back_off(self, streak: FailureStreak, failure: Failure, now: Now) -> None:
         """Delay all requests for this zone until the back-off for ``failure`` has ended."""
-        until_mono = now.mono + backoff_s(trouble.failures, failure, prompt_retries=1)
+        until_mono = now.mono + backoff_s(streak.failures, failure, prompt_retries=1)
         self.not_before_mono = max(self.not_before_mono, until_mono)
 
     def is_confirmed_by(self, reading: ZoneReading) -> bool:
@@ -288,7 +300,7 @@ class ZoneState:
         self.came_from.clear()
         self.missing = False
         self.stale = now.mono < self.read_after_mono
-        self.read_trouble = None
+        self.read_errors = None
         return True
 
     def _note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
@@ -325,7 +337,7 @@ class ZoneState:
         self.touched |= self.quarantine.is_blocked(plan.changes)
         self.quarantine.record_success(plan.changes)
         if not self.outstanding:
-            self.write_trouble = None
+            self.write_errors = None
 
     def _end_wildcards(self, written: list[str]) -> None:
         """Forget the wildcards that no longer match, now that the ``written`` names exist."""
@@ -334,9 +346,7 @@ class ZoneState:
             if any(is_within(one, branch) for one in written):
                 del self.wildcards[name]
 
-    def record_unanswered(
-        self, plan: Plan, approvals: Mapping[str, tuple[RRsetKey, frozenset[str]]]
-    ) -> None:
+    def record_unanswered(self, plan: Plan, approvals: Approvals) -> None:
         """Remember a write with an unknown outcome; the next read shows whether it was applied."""
         used: dict[RRsetKey, dict[str, frozenset[str]]] = {}
         for id_, (key, addresses) in approvals.items():
@@ -350,7 +360,7 @@ class ZoneState:
         """Stop tracking the writes in flight, because the zone's server, account or owner id has
         changed.
         """
-        self.left_behind.update(self.outstanding)
+        self.abandoned.update(self.outstanding)
         self.outstanding.clear()
         self.unanswered.clear()
 
@@ -358,8 +368,8 @@ class ZoneState:
         """Record a failed read; the zone becomes stale, and is read again after a back-off."""
         self.reading = self.reading_is_void = False
         self.stale = True
-        self.read_trouble = add_failure(self.read_trouble, failure, now)
-        self._back_off(self.read_trouble, failure, now)
+        self.read_errors = add_failure(self.read_errors, failure, now)
+        self._back_off(self.read_errors, failure, now)
 
     def record_write_failure(self, failure: Failure, now: Now) -> None:
         """Record a failed write, and schedule the zone to be read again after a back-off.
@@ -371,9 +381,9 @@ class ZoneState:
         self.stale = True
         if failure.kind == "unmarked":
             self.fence = None
-        self.write_trouble = add_failure(self.write_trouble, failure, now)
-        if failure.kind not in ("conflict", "unmarked") or self.write_trouble.failures > 1:
-            self._back_off(self.write_trouble, failure, now)
+        self.write_errors = add_failure(self.write_errors, failure, now)
+        if failure.kind not in ("conflict", "unmarked") or self.write_errors.failures > 1:
+            self._back_off(self.write_errors, failure, now)
 
     def record_refusal(self, plan: Plan, failure: Failure, now: Now) -> None:
         """Record a write that the provider refused.
@@ -384,14 +394,14 @@ class ZoneState:
         """
         self.stale = True
         if not self.quarantine.record_refusal(plan.changes, failure, now):
-            self.write_trouble = add_failure(self.write_trouble, failure, now)
-            self.quarantine.back_off(now.mono + backoff_s(self.write_trouble.failures, failure))
+            self.write_errors = add_failure(self.write_errors, failure, now)
+            self.quarantine.back_off(now.mono + backoff_s(self.write_errors.failures, failure))
 
     def clear_write_failures(self) -> None:
         """Clear write failures, because the zone is already in its desired state."""
         self.quarantine.retain_only(())
         if not self.outstanding:
-            self.write_trouble = None
+            self.write_errors = None
 
     @property
     def current_failure(self) -> FailureStreak | None:
@@ -399,7 +409,7 @@ class ZoneState:
 
         It dates from the oldest streak, so that a further failure never lowers an alert's severity.
         """
-        streaks = (self.fence_trouble, self.read_trouble, self.write_trouble)
+        streaks = (self.marker_errors, self.read_errors, self.write_errors)
         active = [one for one in (*streaks, self.quarantine.oldest_failure) if one is not None]
         if not active:
             return None
@@ -408,12 +418,8 @@ class ZoneState:
     @property
     def refused_names(self) -> tuple[str, ...]:
         """The names that the provider refuses; empty while the whole zone is failing."""
-        return () if self._zone_wide_failure else self.quarantine.names
-
-    @property
-    def _zone_wide_failure(self) -> FailureStreak | None:
-        """The current failure that affects all names in the zone, or None."""
-        return self.fence_trouble or self.read_trouble or self.write_trouble
+        is_failing = self.marker_errors or self.read_errors or self.write_errors
+        return () if is_failing else self.quarantine.names
 
     def needs_reading(self, names: AbstractSet[str], download_s: float, mono: float) -> bool:
         """Return whether a read of the zone is due now."""
@@ -444,9 +450,24 @@ class ZoneState:
         """Whether the cached records include every write of the previous lease holders."""
         return self.read_mono is not None and self.read_mono >= self.read_after_mono
 
+    @property
+    def is_current(self) -> bool:
+        """Whether the cached records are current enough for planning changes.
+
+        A periodic re-read in progress does not prevent planning, because a zone's reads and writes
+        run in the order in which they were requested.
+        """
+        return not self.stale and self.read_mono is not None
+
+    @property
+    def has_write_due(self) -> bool:
+        """Whether a failed write must be retried, or the provider has requested a write."""
+        has_failed = self.write_errors is not None or bool(self.quarantine.names)
+        return has_failed or self.serial_fell or self.needs_test_write
+
     def is_unread(self, names: AbstractSet[str]) -> bool:
         """Return whether the zone is stale, or any of ``names`` has not been read."""
-        return self.stale or self.read_mono is None or not names <= self.names_read
+        return not (self.is_current and names <= self.names_read)
 
     def note_write(self, shortest_s: float, mono: float) -> None:
         """Record the start of a write, and set the pause before the next one.
@@ -454,8 +475,8 @@ class ZoneState:
         The first changes are sent at once. While changes continue, each pause doubles so that they
         are batched.
         """
-        goes_on = mono < self.written_mono + self.pause_s + PAUSE_S_MAX
-        self.pause_s = min(2 * self.pause_s, PAUSE_S_MAX) if goes_on else shortest_s
+        is_continued = mono < self.written_mono + self.pause_s + PAUSE_S_MAX
+        self.pause_s = min(2 * self.pause_s, PAUSE_S_MAX) if is_continued else shortest_s
         self.written_mono = mono
 
     def may_write_at(self, upload_s: float | None) -> float:
@@ -483,29 +504,3 @@ class ZoneState:
             return self.blockers
         lbs = (settings.by_name[name] for name in self.proxied if name in settings.by_name)
         return {**proxy_blockers(lbs), **self.blockers}
-
-    def to_view(self, settings: Settings) -> ZoneView:
-        trouble, provider = self.current_failure, settings.provider_of(self.name)
-        return ZoneView(
-            name=self.name,
-            last_read_wall=self.read_wall,
-            last_success_wall=self.success_wall,
-            in_flight=bool(self.outstanding),
-            failures=trouble.failures if trouble else 0,
-            error=trouble.error if trouble else None,
-            failed_wall=trouble.last_wall if trouble else None,
-            refused=self.refused_names,
-            blocked=self.blocked,
-            lagging=self.lagging,
-            unasked=self.unasked,
-            not_serving=self.not_serving,
-            unverified=provider.unverified or self.unverified,
-            provider=provider.name,
-            is_verified=provider.unverified is None and not provider.guesses,
-            answered=dict(self.answered),
-            is_answered=self.is_answered,
-            silent=self.silent,
-            unsure=frozenset(key.name for key in (*self.keys_in_flight(), *self.unanswered)),
-            proxied=self.behind_proxy,
-            blockers=self.all_blockers(settings),
-        )

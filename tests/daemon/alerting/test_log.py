@@ -347,7 +347,7 @@ def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() ->
     bench, alerts, history = Bench(), AlertList(), ChangeHistory(lambda *_: None)
     lines = []
     for rows in (held, held[10:] + held[:10]):
-        listed = alerts.update(rows, history, Settings(), Now(0, 0, 0), waits_for_agents=False)
+        listed = alerts.update(rows, history, {}, Settings(), Now(0, 0, 0), waits_for_agents=False)
         lines += bench.show(*listed, after_s=1)
     assert lines
     assert [line for line in lines if line["fields"].get("state") == "resolved"] == []

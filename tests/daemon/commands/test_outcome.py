@@ -10,7 +10,7 @@ import pytest
 from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.commands.outcome import describe_result, is_settled, is_sync_clean, why_held
 from dnslb.decide.events_and_actions import RespondToCommand
-from dnslb.decide.writes.write_dispatch import WRITTEN_SOON
+from dnslb.decide.status.zone_view import WRITTEN_SOON
 from dnslb.model.operator_commands import Command
 from dnslb.model.views.status import ChangeView, StatusAlert, ZoneView
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture, row

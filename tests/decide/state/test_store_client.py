@@ -152,16 +152,15 @@ def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
         store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (value,)))
 
     change(A)
-    commit = store.propose_decisions((), now, awaited=False)
-    assert commit is not None
+    (commit,) = store.propose_decisions((), now, awaited=False)
     now = now.later(1.0)
     store.on_committed(commit.ticket, StoredState(), now)
     change(B)
-    assert store.propose_decisions((), now, awaited=False) is None
+    assert store.propose_decisions((), now, awaited=False) == []
     due = store.next_due(now)
     assert due is not None
     assert now.mono + 5 < due < now.mono + 20
-    assert store.propose_decisions((), now.later(due - now.mono), awaited=False) is not None
+    assert store.propose_decisions((), now.later(due - now.mono), awaited=False)
 
 
 def test_commit_that_a_write_awaits_is_not_throttled() -> None:
@@ -169,7 +168,6 @@ def test_commit_that_a_write_awaits_is_not_throttled() -> None:
     store.load(StoredState(), 0.0, now, force=True)
     for value in (A, B):
         store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (value,)))
-        commit = store.propose_decisions((), now)
-        assert commit is not None
+        (commit,) = store.propose_decisions((), now)
         now = now.later(1.0)
         store.on_committed(commit.ticket, StoredState(), now)

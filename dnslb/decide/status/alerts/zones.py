@@ -33,7 +33,7 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
         text = f"cannot update {text}"
     elif not where and failure.error.startswith(f"{zone.name} "):
         text = f"zone {failure.error}"
-    elif zone.read_trouble and not zone.fence_trouble:
+    elif zone.read_errors and not zone.marker_errors:
         text = f"cannot read {text}"
     if zone.came_from:
         name, before = min(zone.came_from.items())

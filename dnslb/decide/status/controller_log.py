@@ -1,0 +1,121 @@
+"""Words the event log entries about the lease, commands, the state store and the event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+
+from dnslb.api.legacy_text import change_event
+from dnslb.api.text import plural
+from dnslb.decide.event_log_buffer import EventLogBuffer
+from dnslb.decide.state.store_client import CommandResult
+from dnslb.decide.status.peer_changes import changes_between
+from dnslb.errors import CommandRefused
+from dnslb.model.balancers.auto_checks import AutoCheck, describe_check
+from dnslb.model.current_time import Now
+from dnslb.model.election.lease import Lease
+from dnslb.model.operator_commands import Command
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import Checkpoint
+from dnslb.model.votes.health import LONG_STALL_S
+
+_DETECTIONS_LOGGED_MAX = 20
+"""The most auto-detected checks that are logged per pass."""
+_CHANGES_LOGGED_MAX = 100
+"""The most DNS changes by another instance that are logged per pass."""
+_STALL_LOG_INTERVAL_S = 60.0
+"""The minimum time between log entries for short stalls, which can occur every second.
+
+Long stalls are always logged.
+"""
+
+
+class ControllerLog(EventLogBuffer):
+    """The event log, with the entries that the controller itself reports."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        # The durations of the short stalls since the last log entry.
+        self._unlogged_stalls: list[float] = []
+        self._stall_logged_mono = float("-inf")
+
+    def on_report(self, *, is_ignored: bool) -> None:
+        self.count("reports")
+        if is_ignored:
+            self.count("reports_ignored")
+
+    def on_lease_acquired(self, lease: Lease, settings: Settings, paused: bool, now: Now) -> None:
+        """Log what acquiring ``lease`` means; a single instance has no lease to speak of."""
+        why_not = "dry run" if settings.dry_run else "" if settings.providers else "no provider"
+        text = "DNS updates enabled, except where paused" if paused else "DNS updates enabled"
+        if not lease.is_singleton:
+            writes = "but does not write" if why_not else "and may write"
+            text = f"{lease.holder} acquired the lease {writes} to DNS (term {lease.term})"
+        elif why_not:
+            text = f"running as a single instance; DNS is not updated ({why_not})"
+        self.log("lease", text, now)
+
+    def on_lease_lost(self, lease: Lease, settings: Settings, now: Now) -> None:
+        """Log the end of ``lease``, which may be on purpose, as in a clean shutdown."""
+        writes = bool(settings.providers) and not settings.dry_run
+        stopped = " and has stopped writing to DNS" if writes else ""
+        text = f"this instance no longer holds the lease{stopped}"
+        if lease.is_singleton:
+            text = "DNS updates stopped" if writes else "this instance is no longer active"
+        self.log("lease", text, now)
+
+    def on_commit_failed(self, error: str, now: Now) -> None:
+        self.count("commit_failures")
+        self.log("state-store", f"cannot save state: {error}", now)
+
+    def on_checks_detected(self, checks: Iterable[tuple[str, AutoCheck, str]], now: Now) -> None:
+        for name, check, path in islice(checks, _DETECTIONS_LOGGED_MAX):
+            self.log("learned", describe_check(name, check, path), now, lb=name)
+
+    def on_peer_checkpoint(self, before: Checkpoint, after: Checkpoint, now: Now) -> None:
+        """Log the DNS changes that another instance made, as derived from its checkpoint."""
+        changes = list(changes_between(before, after, now.wall, "applied by the leader"))
+        for change in changes[:_CHANGES_LOGGED_MAX]:
+            self.log("elsewhere", change_event(change.key, change.reason), now, id=change.id)
+        if (more := len(changes) - _CHANGES_LOGGED_MAX) > 0:
+            self.log("elsewhere", f"{plural(more, 'more change')} applied by the leader", now)
+
+    def on_clock_step(self, jump_s: float, now: Now) -> None:
+        direction = "forward" if jump_s > 0 else "back"
+        self.log("clock", f"the system clock jumped {abs(jump_s):.0f} s {direction}", now)
+
+    def on_stall(self, seconds: float, now: Now) -> None:
+        self.count("loop_stalls")
+        if seconds < LONG_STALL_S and now.mono < self._stall_logged_mono + _STALL_LOG_INTERVAL_S:
+            self._unlogged_stalls.append(seconds)
+            return
+        text = f"dnslb was unresponsive for {seconds:.2f} s (event loop stall)"
+        if unlogged := self._unlogged_stalls:
+            text += (
+                f", and {plural(len(unlogged), 'more time')} for up to "
+                f"{max(unlogged):.2f} s since the last such message"
+            )
+        if seconds < LONG_STALL_S:
+            text += "; if this is frequent, check the host's CPU load"
+        else:
+            text += "; check whether the host is overloaded or was suspended"
+        self.log("stall", text, now)
+        self._unlogged_stalls, self._stall_logged_mono = [], now.mono
+
+    def on_command_refused(self, command: Command, why: CommandRefused, now: Now) -> None:
+        self.log("refused", f"refused '{command.kind}' from {command.by}: {why}", now)
+
+    def on_command_ended(self, result: CommandResult, now: Now) -> None:
+        _, command, accepted, error, uncertain = result
+        if error is not None:
+            words = " ".join((command.kind, *command.subjects))
+            outcome = "may not have been saved" if uncertain else "failed and had no effect"
+            text = f'the command "{words}" from {command.by} {outcome}: {error}'
+            self.log("unconfirmed" if uncertain else "refused", text, now)
+            return
+        text = f"{command.by} ran {command.kind}: {accepted.sentence}"
+        # A short outcome already names the command, unless there was nothing to do.
+        is_short = command.kind not in ("release", "learn") and "; " not in accepted.sentence
+        if is_short and (accepted.changes or accepted.reread):
+            text = f"{accepted.sentence} (by {command.by})"
+        self.log("command", text, now, reason=command.reason, by=command.by)

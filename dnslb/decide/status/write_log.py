@@ -1,0 +1,193 @@
+"""Words the event log entries about provider calls, held changes and verification."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from dnslb.api.legacy_text import change_event
+from dnslb.api.text import join_limited
+from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.event_log_buffer import EventLogBuffer
+from dnslb.decide.selection.balancer_set import BalancerSet
+from dnslb.decide.status import explanations
+from dnslb.decide.status.change_history import ChangeHistory, change_id
+from dnslb.decide.zones.zone import Approvals, UnconfirmedWrite
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import (
+    Change,
+    ConfirmedRRset,
+    ExpectedRRset,
+    Failure,
+    Plan,
+    RRsetKey,
+    VerificationReport,
+    WriteOutcome,
+)
+from dnslb.model.election.lease import Lease
+
+_IDS_LOGGED_MAX = 20
+TEST_WRITE_DONE = (
+    "wrote the test record _dnslb-reload TXT to check that the name servers load the zone file"
+)
+UNANSWERED = "the provider's response was lost, but the change was applied"
+
+
+class WriteLog:
+    """Implements `WriteListener`: logs and counts, and marks verified changes in the history."""
+
+    def __init__(self, log: EventLogBuffer, history: ChangeHistory, balancers: BalancerSet) -> None:
+        self._log = log
+        self._history = history
+        self._balancers = balancers
+        self._claimed_zones: list[str] = []
+        """The zones whose ownership markers were claimed in the current pass."""
+        self._healthy_when_sent: dict[str, dict[str, int]] = {}
+        """For each write in flight, by plan id, how many addresses of each name were healthy."""
+        self._held_logged: set[str] = set()
+
+    def on_configuration_activated(self, leader: str, digest: str, now: Now) -> None:
+        text = f"the cluster now uses the configuration of the leader, {leader}"
+        self._log.log("configuration", text, now, digest=digest)
+
+    def log_held(self, held: Mapping[str, HeldChange], now: Now) -> None:
+        """Log each change that is newly held."""
+        for id_ in sorted(held.keys() - self._held_logged):
+            if held[id_].dropped_by is None:
+                text = f"change {id_} is held: {held[id_].change.reason}"
+                addresses = join_limited(sorted(held[id_].addresses))
+                self._log.log("held", text, now, id=id_, addresses=addresses)
+        self._held_logged = set(held)
+
+    def on_lookup_failed(self, name: str, failure: Failure, is_new: bool, now: Now) -> None:
+        self._log.count("read_failures")
+        if is_new:
+            self._log.log("zone-error", f"{name}: {failure.sentence}", now)
+
+    def on_marker_claimed(self, zone: str) -> None:
+        self._claimed_zones.append(zone)
+
+    def log_claimed_markers(self, lease: Lease | None, now: Now) -> None:
+        """Log one entry for all zones whose ownership markers were claimed in this pass."""
+        zones, self._claimed_zones = self._claimed_zones, []
+        if zones and lease is not None:
+            what = f"zone {zones[0]}" if len(zones) == 1 else f"zones {join_limited(zones)}"
+            term = "" if lease.is_singleton else f", term {lease.token.term}"
+            text = f"{what}: claimed the ownership marker (epoch {lease.token.epoch}{term})"
+            self._log.log("fence", text, now)
+
+    def on_marker_failed(self, zone: str, failure: Failure, now: Now, *, is_claim: bool) -> None:
+        self._log.count("fence_failures")
+        text = f"zone {zone}: {failure.sentence}"
+        if is_claim:
+            self._log.log_failure("zone-error", text, failure, now)
+        else:
+            self._log.log("zone-error", text, now)
+
+    def on_ownership_lost(self, zone: str, now: Now, *, is_partial: bool) -> None:
+        records = "records that have changed since that write" if is_partial else "its records"
+        text = (
+            f"zone {zone} was last written using different provider settings (server, directory, "
+            f"account or key). dnslb therefore treats {records} as unmanaged, and does not change "
+            "them without approval"
+        )
+        self._log.log("place", text, now)
+
+    def on_read_failed(self, zone: str, failure: Failure, now: Now) -> None:
+        self._log.count("read_failures")
+        text = f"failed to read zone {zone}: {failure.sentence}"
+        self._log.log_failure("zone-error", text, failure, now)
+
+    def on_write_sent(self, plan: Plan) -> None:
+        balancers = self._balancers.by_name
+        names = (change.key.name for change in plan.changes if change.key.name in balancers)
+        self._healthy_when_sent[plan.id] = {name: balancers[name].healthy_count for name in names}
+
+    def on_write_ended(
+        self, outcome: WriteOutcome, approvals: Approvals, proxied: list[ExpectedRRset], now: Now
+    ) -> None:
+        plan, result, zone = outcome.plan, outcome.result, outcome.plan.zone
+        healthy = self._healthy_when_sent.pop(plan.id, {})
+        if isinstance(result, Failure):
+            if result.kind != "gated":
+                self._log.count("write_failures", zone)
+                text = f"failed to update zone {zone}: {result.sentence}"
+                ids = ",".join(change_id(zone, one) for one in plan.changes[:_IDS_LOGGED_MAX])
+                self._log.log_failure("write-failed", text, result, now, plan=plan.id, id=ids)
+            return
+        self._log.count("writes", zone)
+        approved: dict[RRsetKey, list[str]] = {}
+        for id_, (key, _) in approvals.items():
+            approved.setdefault(key, []).append(id_)
+        for change in plan.changes:
+            text = self._describe_applied(zone, change, healthy.get(change.key.name))
+            held = {"held": ",".join(approved[change.key])} if change.key in approved else {}
+            self._log.log("applied", text, now, plan=plan.id, id=change_id(zone, change), **held)
+        self._log_proxied(proxied, now)
+        for notice in result.notices:
+            self._log.count("write_notices", zone)
+            self._log.log("notice", f"zone {zone}: {notice}", now, plan=plan.id)
+
+    def _describe_applied(self, zone: str, change: Change, healthy: int | None) -> str:
+        """Describe a written change; ``healthy`` addresses of its name were healthy at sending."""
+        if change.renews and change.cause == "configuration":
+            return f"zone {zone}: {TEST_WRITE_DONE}"
+        if change.renews and change.cause == "drift":
+            return f"zone {zone}: {change.reason}"
+        reason, balancer = change.reason, self._balancers.by_name.get(change.key.name)
+        if balancer is not None and healthy is not None:
+            total = len(balancer.dampers)
+            before, after = (len(one.values) if one else 0 for one in (change.before, change.after))
+            current = balancer.healthy_count
+            reason = explanations.with_current_health(
+                reason, healthy, current, total, after - before
+            )
+        return change_event(change.key, reason)
+
+    def on_confirmed_by_read(
+        self, zone: str, writes: list[UnconfirmedWrite], proxied: list[ExpectedRRset], now: Now
+    ) -> None:
+        made = [(replace(c, reason=f"{c.reason} ({UNANSWERED})"), id_) for c, id_, _ in writes]
+        self._history.record_confirmed_by_read(zone, made, now)
+        self._log_proxied(proxied, now)
+        for change, plan_id in made:
+            text = change_event(change.key, change.reason)
+            self._log.log("applied", text, now, plan=plan_id, id=change_id(zone, change))
+
+    def _log_proxied(self, rrsets: list[ExpectedRRset], now: Now) -> None:
+        for rrset in rrsets:
+            self._log.count("published")
+            text = (
+                "change verified through the provider's API; the name is proxied, so clients do "
+                "not have to wait for a TTL to expire"
+            )
+            self._log_published(rrset, text, now)
+        self._history.record_published(rrsets, now, proxied=True)
+
+    def on_verified(self, seen: list[ConfirmedRRset], test_write: str | None, now: Now) -> None:
+        for rrset, took_s in seen:
+            if rrset.plan_id is None:
+                continue
+            self._log.count("published")
+            # A test write changes no record, so seeing the records does not show that it passed.
+            if rrset.plan_id != test_write:
+                text = f"verified on all queried name servers after {took_s:.2f} s"
+                self._log_published(rrset, text, now)
+        self._history.record_published((one.expected for one in seen), now)
+
+    def _log_published(self, rrset: ExpectedRRset, text: str, now: Now) -> None:
+        id_ = self._history.unverified_ids.pop(rrset.key, "")
+        self._log.log("published", f"{rrset.key}: {text}", now, plan=rrset.plan_id, id=id_)
+
+    def on_lag_report(self, report: VerificationReport, overdue: frozenset[str], now: Now) -> None:
+        """Log once when a name server becomes overdue, and once when it has caught up."""
+        for server, lag in {lag.server: lag for lag in report.lagging if lag.overdue}.items():
+            if server not in overdue:
+                text = explanations.describe_lag(report.zone, lag)
+                self._log.log("not-published", text, now, server=server)
+        for server in sorted(overdue - {lag.server for lag in report.lagging}):
+            text = f"name server {server} has caught up with the changes to {report.zone}"
+            is_dropped = report.queried is not None and server not in report.queried
+            if is_dropped or report.unverified is not None:
+                text = f"name server {server} is no longer queried for {report.zone}"
+            self._log.log("caught-up", text, now, server=server)

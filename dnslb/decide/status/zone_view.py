@@ -1,0 +1,59 @@
+"""Builds the view of a zone, and words why its changes are not being written."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from dnslb.api import legacy_text
+from dnslb.decide.guard.startup_gate import GateState
+from dnslb.decide.status.plan_text import describe_wait
+from dnslb.decide.zones.zone import WriteBlock, ZoneState
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import ZoneView
+
+_BLOCKS: Mapping[WriteBlock, str] = {
+    "dry-run": legacy_text.DRY_RUN,
+    "no-lease": "this instance does not hold the lease",
+    "unclaimed": "this instance has not yet claimed the zone's ownership marker",
+    "in-flight": "a write is in progress",
+    "back-off": "waiting to retry",
+    "interval": "waiting for the minimum interval between writes (zone-sync-interval-upload)",
+    "rate-limit": "the record was changed outside dnslb; restoring it is delayed, because dnslb "
+    "uses at most half of the provider's rate limit for non-urgent requests",
+}
+WRITTEN_SOON = (_BLOCKS["in-flight"], _BLOCKS["interval"])
+"""The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
+
+
+def describe_block(zone: ZoneState, settings: Settings) -> str | None:
+    """Return why the zone's planned changes are not being sent, or None if nothing blocks them."""
+    if zone.blocked == "startup":
+        return describe_wait(GateState.FIRST_ROUND, settings)
+    return None if zone.blocked is None else _BLOCKS[zone.blocked]
+
+
+def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
+    streak, provider = zone.current_failure, settings.provider_of(zone.name)
+    return ZoneView(
+        name=zone.name,
+        last_read_wall=zone.read_wall,
+        last_success_wall=zone.success_wall,
+        in_flight=bool(zone.outstanding),
+        failures=streak.failures if streak else 0,
+        error=streak.error if streak else None,
+        failed_wall=streak.last_wall if streak else None,
+        refused=zone.refused_names,
+        blocked=describe_block(zone, settings),
+        lagging=zone.lagging,
+        unasked=zone.unasked,
+        not_serving=zone.not_serving,
+        unverified=provider.unverified or zone.unverified,
+        provider=provider.name,
+        is_verified=provider.unverified is None and not provider.guesses,
+        answered=dict(zone.answered),
+        is_answered=zone.is_answered,
+        silent=zone.silent,
+        unsure=frozenset(key.name for key in (*zone.keys_in_flight(), *zone.unanswered)),
+        proxied=zone.behind_proxy,
+        blockers=zone.all_blockers(settings),
+    )

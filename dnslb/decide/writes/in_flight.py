@@ -1,0 +1,177 @@
+"""Sends plans, and records what each write changed: known records, ownership and approvals."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+
+from dnslb.decide.changes.reasons import UnsafePlan
+from dnslb.decide.changes.record_diff import (
+    earlier_possible_values,
+    matches_our_write,
+    owned_after_write,
+)
+from dnslb.decide.events_and_actions import Action, ApplyPlan
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.writes.intents import Intent
+from dnslb.decide.writes.listeners import ChangeListener, WriteListener
+from dnslb.decide.writes.verification import PropagationTracker, proxied_among
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.zone import Approvals, UnconfirmedWrite, ZoneState
+from dnslb.errors import PlanRefused
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import Failure, Plan, RRsetKey, WriteReceipt
+from dnslb.model.election.lease import Lease
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import OwnedRRset
+
+
+class WritesInFlight:
+    """The writes that were sent and have no result yet."""
+
+    def __init__(
+        self,
+        zones: ZoneRegistry,
+        store: StoreClient,
+        verification: PropagationTracker,
+        history: ChangeListener,
+        listener: WriteListener,
+    ) -> None:
+        self._zones = zones
+        self._store = store
+        self._verification = verification
+        self._history = history
+        self._listener = listener
+        self.approvals: dict[str, Approvals] = {}
+        """The approvals that each write in flight will consume, by plan id."""
+
+    def send(self, intent: Intent, lease: Lease, settings: Settings, now: Now) -> list[Action]:
+        """Run the final safety check on a plan, and return its `ApplyPlan` action."""
+        zone, plan, changes, _, made = intent
+        self._zones.changed.add(zone.name)
+        outgoing = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot)
+        if outgoing.id in zone.outstanding:
+            return []
+        owned = {name for name in self._zones.names_in(zone.name) if name in settings.by_name}
+        try:
+            outgoing.check(owned | self._store.operator.deletions.keys())
+        except PlanRefused as e:
+            plan.problems.append(UnsafePlan(zone.name, e))
+            return []
+        zone.outstanding[outgoing.id] = outgoing
+        self._zones.pacing.record_write(zone.name)
+        zone.note_write(settings.provider_of(zone.name).capabilities.pause_s, now.mono)
+        # A write that omits an approved addition must not use up its approval.
+        covered = {v for c in changes for one in (c.before, c.after) if one for v in one.values}
+        self.approvals[outgoing.id] = {
+            id_: approved for id_, approved in plan.approvals.items() if approved[1] <= covered
+        }
+        self._history.record_sent(outgoing, now)
+        self._listener.on_write_sent(outgoing)
+        return [ApplyPlan(outgoing)]
+
+    def end(self, plan: Plan) -> bool:
+        """Stop tracking a write, and return whether its outcome still counts."""
+        if (zone := self._zones.by_name.get(plan.zone)) is None:
+            return True
+        zone.outstanding.pop(plan.id, None)
+        if plan.id not in zone.abandoned:
+            return True
+        zone.abandoned.remove(plan.id)
+        self._history.record_superseded(plan)
+        return False
+
+    def record_failure(self, plan: Plan, failure: Failure, approvals: Approvals, now: Now) -> None:
+        """Handle a failed write, by scheduling a retry."""
+        if failure.kind == "gated":
+            self._history.record_superseded(plan)
+        else:
+            self._history.record_failed(plan, failure)
+        if (zone := self._zones.by_name.get(plan.zone)) is None:
+            return
+        if failure.kind in ("unknown", "temporary", "unmarked"):
+            zone.record_unanswered(plan, approvals)
+        if failure.kind == "gated":
+            zone.wait_for_lease(now)
+        elif zone.quarantine.is_refusal(plan.changes, failure):
+            zone.record_refusal(plan, failure, now)
+        else:
+            zone.record_write_failure(failure, now)
+            self._zones.record_outage_failure(zone.name, zone.write_errors, failure)
+
+    def record_receipt(
+        self, plan: Plan, receipt: WriteReceipt, approvals: Approvals, now: Now
+    ) -> None:
+        """Handle a successful write: update the known records, and start to verify them."""
+        self._zones.record_provider_success(plan.zone)
+        if (zone := self._zones.by_name.get(plan.zone)) is not None:
+            zone.record_receipt(plan, receipt, now)
+            self._verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
+        if any(view.is_test_write for view in self._history.record_applied(plan, now)):
+            self._verification.test_writes[plan.zone] = plan.id
+        self._remember_written(plan, receipt, () if zone is None else zone.keys_in_flight())
+        changed = {change.key for change in plan.changes}
+        for id_, (key, addresses) in approvals.items():
+            if key in changed:
+                self._consume_approval(id_, key, addresses)
+
+    def _remember_written(
+        self, plan: Plan, receipt: WriteReceipt, in_flight: Collection[RRsetKey]
+    ) -> None:
+        """Record the RRsets of a successful write as owned by dnslb.
+
+        The values come from the provider's receipt, because the provider may have changed the TTL.
+        """
+        decisions = self._store.decisions
+        stored = {rrset.key: rrset for rrset in receipt.rrsets}
+        decisions.remember(receipt.rrsets, receipt.proxied, receipt.attributes)
+        for change in plan.changes:
+            after, known = change.after, decisions.owned.get(change.key)
+            owned = None
+            if after is not None:
+                owned = owned_after_write(plan.zone, stored.get(change.key, after), after.ttl)
+            if change.key in in_flight and known is not None:
+                # Another write to this RRset is still in flight. Store its addresses as well, so
+                # that the next leader recognizes them as written by dnslb.
+                owned = owned or OwnedRRset(plan.zone, known.ttl, ())
+                earlier = earlier_possible_values(known.intended, owned.values, known)
+                owned = replace(owned, intended=known.intended, earlier=earlier)
+            if owned is None and change.cause != "release":
+                decisions.set_absent(change.key)
+            else:
+                decisions.set_owned(change.key, owned)
+
+    def _consume_approval(self, approval: str, key: RRsetKey, addresses: frozenset[str]) -> None:
+        """Mark the approval of a written change as used, and stop holding its addresses."""
+        self._store.decisions.guard.release_held(key, addresses)
+        self._store.mark_consumed(held_ids=[approval])
+
+    def confirm_unanswered(self, zone: ZoneState, now: Now) -> None:
+        """Find the writes that succeeded without a response, in a zone that was just read.
+
+        Their records are recorded as owned, even if a later plan has different values by now.
+        """
+        decisions = self._store.decisions
+        seen = {key for key in zone.unanswered if key.name not in zone.hidden}
+        found: list[UnconfirmedWrite] = []
+        for key in sorted(seen - zone.keys_in_flight()):
+            existing, known = zone.rrsets.get(key), decisions.owned.get(key)
+            sent = reversed(zone.unanswered.pop(key))
+            done = next((one for one in sent if one.change.is_applied_in(existing)), None)
+            if done is None:
+                continue
+            after = done.change.after
+            if known is not None and existing and after and existing.ttl != after.ttl:
+                decisions.set_owned(key, owned_after_write(zone.name, existing, after.ttl))
+            elif known is not None and not matches_our_write(existing, known):
+                ttl, values = (existing.ttl, existing.values) if existing else (known.ttl, ())
+                decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
+            for id_, addresses in done.approvals.items():
+                self._consume_approval(id_, key, addresses)
+            found.append(done)
+        if found:
+            plans = {one.change.key: one.plan_id for one in found}
+            self._verification.expect(zone, plans, now)
+            self._listener.on_confirmed_by_read(
+                zone.name, found, proxied_among(zone, plans, now), now
+            )

@@ -1,0 +1,111 @@
+"""Stores the intent to write before a plan is sent, so that the next leader recognizes it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import NamedTuple
+
+from dnslb.decide.changes.record_diff import earlier_possible_values
+from dnslb.decide.changes.zone_plan import ZonePlan
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.zones.work_queues import WorkQueue
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import Change
+from dnslb.model.state.stored_state import OwnedRRset
+
+WORK_PER_PASS = 100
+"""The most load balancers and zones that one controller pass plans or sends.
+
+The limit keeps other events from waiting long.
+"""
+
+
+class Intent(NamedTuple):
+    """A zone's planned changes, which are sent once the state store has recorded them."""
+
+    zone: ZoneState
+    plan: ZonePlan
+    changes: list[Change]
+    version: int
+    """The changes may be sent once the decisions up to this version number are durably stored."""
+    made: Now
+    """When the changes were decided."""
+
+
+def _effects(changes: Iterable[Change]) -> list[object]:
+    """Return what ``changes`` do to DNS, without their reasons."""
+    return [(one.key, one.before, one.after) for one in changes]
+
+
+def _owned_with_intent(zone: str, change: Change, known: OwnedRRset | None) -> OwnedRRset:
+    """Return the ownership record of an RRset that ``change`` is about to write."""
+    before, after = change.before, change.after
+    values, intended = before.values if before else (), after.values if after else ()
+    if known is None:
+        return OwnedRRset(
+            zone, before.ttl if before else after.ttl if after else 0, values, intended
+        )
+    if change.cause == "drift":
+        # The addresses now in DNS are someone else's, so do not record them as written by dnslb.
+        values = known.values
+    earlier = earlier_possible_values(intended, values, known)
+    return OwnedRRset(zone, known.ttl, values, intended, earlier, asked_ttl=known.asked_ttl)
+
+
+class WriteIntents:
+    """The plans that wait for their intent to become durable, at most one per zone."""
+
+    def __init__(self, store: StoreClient) -> None:
+        self._decisions = store.decisions
+        self.by_zone: dict[str, Intent] = {}
+        """The waiting plans, oldest first."""
+        self.discarded: dict[str, Intent] = {}
+        """By zone, a plan that was discarded before it was sent, because the zone changed."""
+
+    def record(self, zone: ZoneState, plan: ZonePlan, changes: list[Change], now: Now) -> None:
+        """Record which addresses ``changes`` are about to write, for the next commit to store."""
+        decisions = self._decisions
+        for change in changes:
+            known = decisions.owned.get(change.key)
+            decisions.set_owned(change.key, _owned_with_intent(zone.name, change, known))
+        before = self.discarded.pop(zone.name, None)
+        if before is not None and _effects(before.changes) == _effects(changes):
+            # The new plan has the same changes as the one that it replaces, so keep the earlier
+            # decision time. With a later time, the write would have to wait for another Raft
+            # heartbeat to confirm the lease (`safety.md` 1.8).
+            now = before.made
+        # Send the plan only when the current version of the decisions is stored. That version
+        # records both the intended write and the withdrawals that it uses from the withdrawal
+        # limit.
+        self.by_zone[zone.name] = Intent(zone, plan, changes, decisions.version, now)
+
+    def discard(self, zones: Iterable[str]) -> None:
+        """Discard the waiting plans of zones that will be planned again."""
+        self.discarded |= {name: self.by_zone.pop(name) for name in zones if name in self.by_zone}
+
+    @property
+    def has_durable(self) -> bool:
+        """Whether a plan could be sent now."""
+        oldest = next(iter(self.by_zone.values()), None)
+        return oldest is not None and oldest.version <= self._decisions.committed
+
+    @property
+    def awaits_commit(self) -> bool:
+        """Whether a plan waits for a commit."""
+        newest = next(reversed(self.by_zone.values()), None)
+        return newest is not None and newest.version > self._decisions.committed
+
+    def pop_durable(self, unevaluated: WorkQueue) -> list[Intent]:
+        """Remove and return up to `WORK_PER_PASS` plans whose intent is durable.
+
+        A plan stays if one of its names is ``unevaluated``, because it may be outdated.
+        """
+        durable = [
+            name
+            for name, intent in islice(self.by_zone.items(), WORK_PER_PASS)
+            if intent.version <= self._decisions.committed
+            and not any(change.key.name in unevaluated for change in intent.changes)
+        ]
+        return [self.by_zone.pop(name) for name in durable]
