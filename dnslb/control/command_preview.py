@@ -234,7 +234,7 @@ class PreviewBuilder:
         """Warn if the drain would publish addresses that await manual failback.
 
         They are the only healthy addresses of the active priority that are not desired. dnslb
-        publishes them when no other address is healthy or unknown (`promote_spares`).
+        publishes them when no other address is healthy or unknown (`safety.md` 4.3).
         """
         view = one.view
         active = [e.endpoint.priority for e in one.endpoints if e.endpoint.address in view.desired]

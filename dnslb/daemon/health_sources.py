@@ -16,7 +16,7 @@ from dnslb.daemon import factory
 from dnslb.daemon.alerting.endpoint_cert_alerts import ExpiringCertificates
 from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerts
 from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckNotices
-from dnslb.decide.selection.balancer import find_override
+from dnslb.decide.selection.overrides import find_override
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState

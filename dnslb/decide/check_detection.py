@@ -187,7 +187,7 @@ class CheckDetector:
                 self._record_first_pass(balancer, known)
             has_page = check is not None and check.protocol != "tcp"
             return NoPage(seen, known is not None) if seen and not has_page else None
-        if balancer.living:
+        if balancer.healthy:
             self._candidate_checks.pop(lb.name, None)
             self._record_first_pass(balancer, known)
             return _never_passed_problem(balancer, details)
@@ -322,7 +322,7 @@ def _never_passed_problem(balancer: Balancer, details: VoteDetails) -> Detection
     failing: dict[str, Reason] = {}
     for one in lb.visits.checks:
         why = details.why_down(details.monitors.index_of[one.monitor])
-        if why and one.address in lb.visits.unseen and one.address not in balancer.living:
+        if why and one.address in lb.visits.unseen and one.address not in balancer.healthy:
             failing.setdefault(one.address, why)
     return NeverPassed(list(failing.items())) if failing else None
 

@@ -53,6 +53,7 @@ from dnslb.decide.health.votes import AgentTracker
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.discovered import DiscoveredEndpoints
 from dnslb.decide.state.store_client import CommandResult, StoreClient
+from dnslb.decide.status.balancer_views import BalancerPresenter
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.controller_log import ControllerLog
 from dnslb.decide.status.plan_text import describe_reason
@@ -126,7 +127,8 @@ class Controller:
         self._gate = StartupGate()
         self._log = ControllerLog()
         self._stalls = StallTracker()
-        self._balancers = BalancerSet(self._agents, self._zones, self._store, self._log)
+        presenter = BalancerPresenter(self._zones, self._store, self._log)
+        self._balancers = BalancerSet(self._agents, self._zones, self._store, presenter)
         self._history = ChangeHistory(self._balancers.failing_for_s)
         self._write_log = log = WriteLog(self._log, self._history, self._balancers)
         planner = Planner(describe_reason)

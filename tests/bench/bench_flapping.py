@@ -104,7 +104,7 @@ def changes(times: Times, policy: Policy | None = None) -> int:
         now = Now(now_s, now_s, now_s)
         damper.set_state(VOTE_WORDS[schedule.votes[0]], now)
         due_s = damper.settle(policy, is_published, now)
-        if damper.damped_state != "unknown" and is_published != (damper.damped_state == "living"):
+        if damper.damped_state != "unknown" and is_published != (damper.damped_state == "healthy"):
             is_published = not is_published
             count += 1
         now_s = max(now_s + 0.001, min(schedule.next_at(), turn_at, due_s or turn_at))

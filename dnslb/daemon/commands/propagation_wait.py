@@ -13,7 +13,7 @@ from itertools import takewhile
 from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_stopped
 from dnslb.decide.events_and_actions import RespondToCommand
-from dnslb.decide.selection.balancer import find_override
+from dnslb.decide.selection.overrides import find_override
 from dnslb.decide.status import explanations
 from dnslb.decide.status.change_history import DONE_MAX
 from dnslb.model.balancers.loadbalancer import rtype_of

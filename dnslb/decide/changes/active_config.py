@@ -116,9 +116,9 @@ def _without_configuration_changes(d: RRsetDifference, digests: bytes | None) ->
     alike = all(map(known.has_same_priority_and_monitors, balancer.desired.addresses))
 
     def may_withdraw(address: str) -> bool:
-        if address in balancer.operator_out or address not in ours:
+        if address in balancer.excluded or address not in ours:
             return True
-        is_unhealthy = address not in balancer.living and known.has_same_monitors(address)
+        is_unhealthy = address not in balancer.healthy and known.has_same_monitors(address)
         return is_unhealthy or (alike and known.has_same_priority_and_monitors(address))
 
     withdrawn = {a for a in d.withdrawn if may_withdraw(a)}

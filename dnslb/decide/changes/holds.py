@@ -93,7 +93,7 @@ def ownership(draft: ZoneDraft, different: Differences) -> Differences:
 def _may_manage(draft: ZoneDraft, d: RRsetDifference) -> bool:
     """Return whether an RRset is new, is ours, or is unmanaged and may be adopted."""
     if d.ownership == "unmanaged":
-        if d.balancer.desired.mirrors_dns and d.withdrawn.isdisjoint(d.balancer.operator_out):
+        if d.balancer.desired.mirrors_dns and d.withdrawn.isdisjoint(d.balancer.excluded):
             # No address is known to be healthy, so only an override is a reason to adopt it.
             return False
         if not draft.inputs.settings.adopt_existing:

@@ -169,7 +169,7 @@ def _release_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> N
     zone, decisions, existing = draft.zone, draft.inputs.decisions, draft.zone.rrsets.get(key)
     if episode := decisions.guard.episode(key):
         gone = episode.addresses - set(existing.values if existing else ())
-        recovered = balancer.living.intersection(balancer.desired.addresses)
+        recovered = balancer.healthy.intersection(balancer.desired.addresses)
         decisions.guard.release_held(key, recovered | gone)
     if existing and is_adoptable(balancer, zone, existing, decisions.owned.get(key)):
         decisions.set_owned(key, owned_from_existing(zone.name, existing, None))
@@ -214,7 +214,7 @@ def _use_failback_approvals(draft: ZoneDraft) -> None:
 def _list_held_failbacks(draft: ZoneDraft) -> None:
     """List the recovered addresses that selection keeps out of DNS until they are approved."""
     for balancer in draft.balancers:
-        for address in sorted(balancer.awaiting):
+        for address in sorted(balancer.awaiting_failback):
             held = held_for_failback(draft.zone, balancer.lb, address, draft.describe)
             draft.plan.held.append(held)
             draft.plan.unsynced_names.add(held.lb)

@@ -138,7 +138,7 @@ class RRsetDifference(NamedTuple):
     def cause(self) -> Cause:
         if self.ownership == "drifted":
             return "drift"
-        if self.withdrawn & self.balancer.operator_out:
+        if self.withdrawn & self.balancer.excluded:
             return "operator"
         if self.unconfigured or set(self.wanted) == set(self.before):
             return "configuration"

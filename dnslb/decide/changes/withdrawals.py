@@ -29,7 +29,7 @@ UNKNOWN_HEALTH_RULES = ("unknown", "frozen")
 def exempt_addresses(draft: ZoneDraft, d: RRsetDifference) -> frozenset[str]:
     """Return the addresses exempt from the withdrawal limit by an override or an approval."""
     approved = (addresses for key, addresses in draft.plan.approvals.values() if key == d.key)
-    exempt = d.balancer.operator_out.union(*approved)
+    exempt = d.balancer.excluded.union(*approved)
     episode = draft.inputs.decisions.guard.episode(d.key)
     if episode and (held := _held_addresses(d, episode, exempt)):
         id_ = withdrawal_id(draft.zone.name, d.key, held, episode)
@@ -58,8 +58,8 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
         key=d.key,
         addresses=d.withdrawn,
         exempt=draft.exempt[d.key],
-        unhealthy=d.balancer.unhealthy_addresses,
-        keeps_healthy=bool(d.balancer.living),
+        unhealthy=d.balancer.unhealthy,
+        keeps_healthy=bool(d.balancer.healthy),
         share=share,
         unlimited=d.withdrawn if is_unlimited else frozenset(),
         needs_failback=lb.policy.failback == "manual",
@@ -174,7 +174,7 @@ def list_held_withdrawals(draft: ZoneDraft) -> None:
         d = by_key.get(key) or RRsetDifference(
             balancer, key, existing, existing.values, existing.ttl, "ours", None
         )
-        if addresses := _held_addresses(d, episode, draft.exempt.get(key, balancer.operator_out)):
+        if addresses := _held_addresses(d, episode, draft.exempt.get(key, balancer.excluded)):
             held = held_for_withdrawal_limit(
                 zone.name, d, addresses, episode, inputs.now, draft.describe
             )
@@ -195,4 +195,4 @@ def _held_addresses(
     waiting = episode.addresses.intersection(d.before) - exempt
     if d.balancer.desired.rule in UNKNOWN_HEALTH_RULES:
         return frozenset(waiting)
-    return frozenset(waiting & (d.withdrawn | d.balancer.unsure))
+    return frozenset(waiting & (d.withdrawn | d.balancer.unknown))

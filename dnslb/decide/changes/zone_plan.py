@@ -11,7 +11,8 @@ from dnslb.decide.changes.reasons import Deletion, Describe, Problem, Reason, Up
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.changes.rewrite_backoff import RepairBackoff
 from dnslb.decide.guard.withdrawal_guard import Withdrawal, is_approved
-from dnslb.decide.selection.balancer import Balancer, find_pause
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.store_client import WriteAheadState
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now

@@ -14,7 +14,8 @@ from dnslb.api.text import is_or_are, join_limited, plural
 from dnslb.compat.address_override_encoding import encode_subject
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.events_and_actions import RespondToCommand
-from dnslb.decide.selection.balancer import Balancer, find_override, find_pause
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.selection.overrides import find_override, find_pause
 from dnslb.decide.state.later_name_overrides import override_key
 from dnslb.decide.state.new_provider_overrides import providers_by_name
 from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
@@ -273,8 +274,8 @@ def _override_site(
         few = [
             balancer.lb.name
             for balancer, addresses in leaving
-            if balancer.living & addresses
-            and 0 < len(balancer.living - addresses) < balancer.lb.min_published_count
+            if balancer.healthy & addresses
+            and 0 < len(balancer.healthy - addresses) < balancer.lb.min_published_count
         ]
         if few:
             raise CommandRefused(
@@ -290,7 +291,7 @@ def _override_site(
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
         f"{_replacement_suffix(orders, context)}"
     )
-    stay = [b.lb.name for b, addresses in leaving if b.living and b.living <= addresses]
+    stay = [b.lb.name for b, addresses in leaving if b.healthy and b.healthy <= addresses]
     if kind == "drain" and stay:
         sentence += f"; its addresses stay in DNS for {join_limited(stay)} as a last resort"
     return AcceptedCommand((SetOverrides(orders),), sentence, *_affected_names_and_addresses(found))
@@ -359,11 +360,11 @@ def _check_drains(found: list[Target], insist: bool, context: CommandContext) ->
 
 def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) -> None:
     """Refuse a drain that would leave a load balancer with too few healthy endpoints."""
-    lb, living_now = balancer.lb, balancer.living
+    lb, healthy_now = balancer.lb, balancer.healthy
     leaving = {e.address for e in endpoints}
-    losing = living_now & leaving
+    losing = healthy_now & leaving
     rest = classify_remainder(
-        living_now, leaving, balancer.desired.addresses, lb.min_published_count
+        healthy_now, leaving, balancer.desired.addresses, lb.min_published_count
     )
     if rest == "nothing" and not losing:
         raise CommandRefused(
@@ -377,8 +378,8 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
         )
     if rest == "few" and not insist:
         raise CommandRefused(
-            f"after this drain, {lb.name} would keep {len(living_now - leaving)} of "
-            f"{len(living_now)} healthy addresses, below min-published "
+            f"after this drain, {lb.name} would keep {len(healthy_now - leaving)} of "
+            f"{len(healthy_now)} healthy addresses, below min-published "
             f"({lb.policy.min_published_text}); use --yes to drain anyway"
         )
 
@@ -434,7 +435,9 @@ def _already_clear(command: Command, context: CommandContext) -> AcceptedCommand
                 f"{override.endpoint} is {explanations.describe_override(override)}; to clear the "
                 f"whole site, run dnslbctl{only} clear {override.endpoint}"
             )
-        if not is_site and isinstance(cordon := balancer.override_of(endpoint.address), Cordon):
+        if not is_site and isinstance(
+            cordon := balancer.overrides.active.get(endpoint.address), Cordon
+        ):
             raise CommandRefused(cordon.advice)
     sentence = f"no override to clear for {labels}{where}"
     return AcceptedCommand((), sentence, *_affected_names_and_addresses(found))

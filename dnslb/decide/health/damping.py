@@ -6,10 +6,7 @@ import math
 from dataclasses import dataclass
 from typing import Literal
 
-from dnslb.model.balancers.loadbalancer import (
-    UP_AFTER_S,
-    Policy,
-)
+from dnslb.model.balancers.loadbalancer import UP_AFTER_S, Policy
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_state import Flaps
 from dnslb.model.votes.health import VerdictState
@@ -34,7 +31,7 @@ It applies only if the address has not flapped and `up-after` is not set.
 """
 _FAILURES_MAX = len(WAITS_S) - 1
 
-DampedState = Literal["living", "dead", "unknown"]
+DampedState = Literal["healthy", "unhealthy", "unknown"]
 
 
 @dataclass(slots=True)
@@ -45,8 +42,8 @@ class FlapDamper:
     ``settled`` is the state in effect, which `settle` advances once ``state`` has lasted long
     enough:
 
-    - To "dead" after the address has been down for `down-after`.
-    - To "living" after it has been up for `up_after_s`, or at once if it is still in DNS.
+    - To "unhealthy" after the address has been down for `down-after`.
+    - To "healthy" after it has been up for `up_after_s`, or at once if it is still in DNS.
     - Never while ``state`` is unknown: the address keeps its settled state (`safety.md` 4.7).
 
     A flap is a failure soon after a recovery; the first publication is not a recovery. Each flap
@@ -60,76 +57,74 @@ class FlapDamper:
     since_mono: float = 0.0
     """When ``state`` began, moved forward by any stall of the event loop."""
     since_wall: float = 0.0
-    settled: Literal["living", "dead"] | None = None
+    settled: Literal["healthy", "unhealthy"] | None = None
     """The state in effect; None until the first state has lasted long enough."""
-    lived_mono: float = float("-inf")
+    healthy_mono: float = float("-inf")
     """When the address was last known to be healthy."""
-    returned_mono: float | None = None
+    recovered_mono: float | None = None
     """When the address last recovered; None once it has failed again."""
     flaps: int = 0
     """The flap count as of ``flaps_changed_mono``; `flap_count` applies the decay."""
     flaps_changed_mono: float = 0.0
-    deaths_mono: tuple[float, ...] = ()
+    failures_mono: tuple[float, ...] = ()
     """The times of the most recent failures, oldest first."""
-    rose_mono: float | None = None
+    up_since_mono: float | None = None
     """When the current up period began; None after the address goes down."""
-    is_ordered: bool = False
+    is_overridden: bool = False
     """Whether an operator's override is active on the address."""
     is_planned: bool = False
     """Whether the last failure happened during an override, as in maintenance."""
 
     def flap_count(self, mono: float) -> int:
         """Return the flap count, reduced by one for each `FLAP_WINDOW_S` since the last flap."""
-        quiet = int(max(0.0, mono - self.flaps_changed_mono) // FLAP_WINDOW_S)
-        return max(0, self.flaps - quiet)
+        stable_windows = int(max(0.0, mono - self.flaps_changed_mono) // FLAP_WINDOW_S)
+        return max(0, self.flaps - stable_windows)
 
     def recent_failure_count(self, mono: float) -> int:
         """Return how often the address failed within the last `FAILURE_MEMORY_S`."""
-        return sum([mono - died_mono < FAILURE_MEMORY_S for died_mono in self.deaths_mono])
+        return sum([mono - failed_mono < FAILURE_MEMORY_S for failed_mono in self.failures_mono])
 
     def up_after_s(self, policy: Policy, mono: float) -> float:
         """Return how long the address must be up before it counts as healthy."""
         flaps = self.flap_count(mono)
-        returns = self.settled == "dead" and not self.is_ordered
-        if policy.returns_at_once and returns and not flaps:
+        is_recovering = self.settled == "unhealthy" and not self.is_overridden
+        if policy.returns_at_once and is_recovering and not flaps:
             return WAITS_S[self.recent_failure_count(mono)]
         base = float(policy.up_after_s)
         doubled = base * 2.0 ** min(flaps, 30)
         return max(base, min(doubled, UP_AFTER_S_MAX))
 
-    def set_state(self, state: VerdictState, now: Now, *, is_ordered: bool = False) -> bool:
-        """Set the health state that the majority of agents voted for, and return whether it
-        changed.
+    def set_state(self, state: VerdictState, now: Now, *, is_overridden: bool = False) -> None:
+        """Set the health state that the majority of agents voted for.
 
-        The argument ``is_ordered`` is true if the address has an operator's override now, while
-        ``self.is_ordered`` still has the previous value. If either is true, a failure is treated as
-        planned and does not count as flapping.
+        ``is_overridden`` is true if the address has an override now. If it has one now or had one
+        at the previous call, a failure is treated as planned and does not count as flapping.
         """
+        was_overridden, self.is_overridden = self.is_overridden, is_overridden
         if state == self.state:
-            return False
-        if state == "up" and self.rose_mono is None:
-            self.rose_mono = now.mono
-        elif state == "down" and self.rose_mono is not None:
-            self.is_planned = is_ordered or self.is_ordered
+            return
+        if state == "up" and self.up_since_mono is None:
+            self.up_since_mono = now.mono
+        elif state == "down" and self.up_since_mono is not None:
+            self.is_planned = is_overridden or was_overridden
             if not self.is_planned:
-                self._record_failure(self.rose_mono, now.mono)
-            self.rose_mono = None
+                self._record_failure(self.up_since_mono, now.mono)
+            self.up_since_mono = None
         self.state, self.since_mono, self.since_wall = state, now.mono, now.wall
-        return True
 
-    def _record_failure(self, rose_mono: float, mono: float) -> None:
+    def _record_failure(self, up_since_mono: float, mono: float) -> None:
         # Do not count the failure twice: `restore` may already have loaded it from the stored flap
         # history.
-        if not self.deaths_mono or self.deaths_mono[-1] <= rose_mono:
-            self.deaths_mono = (*self.deaths_mono, mono)[-_FAILURES_MAX:]
-        if self.settled == "dead" and (flaps := self.flap_count(mono)):
+        if not self.failures_mono or self.failures_mono[-1] <= up_since_mono:
+            self.failures_mono = (*self.failures_mono, mono)[-_FAILURES_MAX:]
+        if self.settled == "unhealthy" and (flaps := self.flap_count(mono)):
             # The address failed again before it was republished. Its flap count decays only while
             # it is stable, so restart the decay timer.
             self.flaps, self.flaps_changed_mono = flaps, mono
 
     def discount_stall(self, seconds: float, now: Now) -> None:
         """Exclude an event loop stall from the time that the address has been down."""
-        if self.state == "down" and self.settled != "dead":
+        if self.state == "down" and self.settled != "unhealthy":
             self.since_mono = min(now.mono, self.since_mono + seconds)
 
     def settle(self, policy: Policy, published: bool, now: Now) -> float | None:
@@ -139,33 +134,33 @@ class FlapDamper:
         that is already in DNS does not have to wait for `up-after`.
         """
         if self.state == "up":
-            if self.settled != "living":
+            if self.settled != "healthy":
                 due = self.since_mono + self.up_after_s(policy, now.mono)
                 if now.mono < due and not published:
                     return due
-                if self.settled == "dead" and not (self.is_planned or self.is_ordered):
-                    self.returned_mono = now.mono
-                self.settled = "living"
-            self.lived_mono = now.mono
-        elif self.state == "down" and self.settled != "dead":
+                if self.settled == "unhealthy" and not (self.is_planned or self.is_overridden):
+                    self.recovered_mono = now.mono
+                self.settled = "healthy"
+            self.healthy_mono = now.mono
+        elif self.state == "down" and self.settled != "unhealthy":
             due = self.since_mono + policy.down_after_s
             if now.mono < due:
                 return due
-            if self.settled == "living":
+            if self.settled == "healthy":
                 self._record_loss_of_health(policy, now.mono)
-            self.settled = "dead"
+            self.settled = "unhealthy"
         return None
 
     def _record_loss_of_health(self, policy: Policy, mono: float) -> None:
         """Record that a healthy address failed, and count a flap if it had just recovered."""
-        self.lived_mono = self.since_mono
+        self.healthy_mono = self.since_mono
         if self.is_planned:
             return
         flap_s = FLAP_S if policy.returns_at_once else FLAP_WINDOW_S
-        if self.returned_mono is not None and mono - self.returned_mono <= flap_s:
+        if self.recovered_mono is not None and mono - self.recovered_mono <= flap_s:
             self.flaps = min(self.flap_count(mono) + 1, _flaps_max(policy))
             self.flaps_changed_mono = mono
-        self.returned_mono = None
+        self.recovered_mono = None
 
     @property
     def damped_state(self) -> DampedState:
@@ -179,9 +174,9 @@ class FlapDamper:
 
         Return None if it is already in effect, or is unknown.
         """
-        if self.state == "up" and self.settled != "living":
+        if self.state == "up" and self.settled != "healthy":
             return self.up_after_s(policy, mono)
-        if self.state == "down" and self.settled != "dead":
+        if self.state == "down" and self.settled != "unhealthy":
             return policy.down_after_s
         return None
 
@@ -192,24 +187,22 @@ class FlapDamper:
         Most addresses fail at most once and have no such history. This cheap test lets callers skip
         the slower `to_flaps` for them.
         """
-        return bool(self.flaps) or self.returned_mono is not None or len(self.deaths_mono) > 1
+        return bool(self.flaps) or self.recovered_mono is not None or len(self.failures_mono) > 1
 
     def to_flaps(self, mono: float) -> Flaps | None:
         """Return the flap history to store in the checkpoint, or None if there is none."""
         if not self.has_history:
             return None
-        returned = self.returned_mono
-        if returned is not None and mono - returned > FLAP_WINDOW_S:
-            returned = None
-        returned_age_s = None if returned is None else mono - returned
-        if (count := self.flap_count(mono)) or not (deaths := self.recent_failure_count(mono)):
-            if not count and returned is None:
-                return None
+        returned_age_s = None
+        if self.recovered_mono is not None and mono - self.recovered_mono <= FLAP_WINDOW_S:
+            returned_age_s = mono - self.recovered_mono
+        count, failures = self.flap_count(mono), self.recent_failure_count(mono)
+        if not count and failures <= 1 and returned_age_s is None:
+            return None
+        if count or not failures:
             changed_age_s = max(0.0, mono - self.flaps_changed_mono) % FLAP_WINDOW_S
             return Flaps(count, returned_age_s, changed_age_s)
-        if deaths == 1 and returned is None:
-            return None
-        return Flaps(0, returned_age_s, max(0.0, mono - self.deaths_mono[-1]), failures=deaths)
+        return Flaps(0, returned_age_s, max(0.0, mono - self.failures_mono[-1]), failures=failures)
 
     def restore(self, flaps: Flaps, older_s: float, mono: float) -> None:
         """Merge stored flap history, which is ``older_s`` seconds old, into this address's current
@@ -218,23 +211,21 @@ class FlapDamper:
         Where the stored and the current flap or failure counts differ, the higher one is kept.
         """
         changed_mono = mono - flaps.changed_age_s - older_s
-        unseen = min(flaps.count or flaps.failures, _FAILURES_MAX) - self.recent_failure_count(
-            mono - older_s
-        )
-        if unseen > 0:
-            deaths_mono = sorted((*self.deaths_mono, *[changed_mono] * unseen))
-            self.deaths_mono = tuple(deaths_mono[-_FAILURES_MAX:])
-        remembered = FlapDamper(flaps=flaps.count, flaps_changed_mono=changed_mono)
-        if remembered.flap_count(mono) >= self.flap_count(mono):
-            self.flaps, self.flaps_changed_mono = remembered.flaps, changed_mono
-            if flaps.returned_age_s is None and changed_mono > (self.returned_mono or math.inf):
+        known = self.recent_failure_count(mono - older_s)
+        if (missed := min(flaps.count or flaps.failures, _FAILURES_MAX) - known) > 0:
+            failures_mono = sorted((*self.failures_mono, *[changed_mono] * missed))
+            self.failures_mono = tuple(failures_mono[-_FAILURES_MAX:])
+        stored = FlapDamper(flaps=flaps.count, flaps_changed_mono=changed_mono)
+        if stored.flap_count(mono) >= self.flap_count(mono):
+            self.flaps, self.flaps_changed_mono = stored.flaps, changed_mono
+            if flaps.returned_age_s is None and changed_mono > (self.recovered_mono or math.inf):
                 # The leader saw the address fail again before this instance did, and the stored
                 # count already includes that flap. Forget the last recovery, so that this instance
                 # does not count the same flap again.
-                self.returned_mono = None
-        if flaps.returned_age_s is not None and self.settled != "dead":
-            returned_mono = mono - flaps.returned_age_s - older_s
-            self.returned_mono = max(returned_mono, self.returned_mono or returned_mono)
+                self.recovered_mono = None
+        if flaps.returned_age_s is not None and self.settled != "unhealthy":
+            recovered_mono = mono - flaps.returned_age_s - older_s
+            self.recovered_mono = max(recovered_mono, self.recovered_mono or recovered_mono)
 
 
 def _flaps_max(policy: Policy) -> int:

@@ -81,7 +81,7 @@ def _borrow_checks(model: list[Endpoint], address: str) -> Iterator[Endpoint]:
 
 
 class RemovedAddresses:
-    """What one load balancer knows about its removed addresses."""
+    """The health of one load balancer's removed addresses."""
 
     __slots__ = ("_down_since_mono", "_sources_then", "_unwanted", "due_mono", "failed", "healthy")
 

@@ -7,8 +7,8 @@ never counts as "down" (`safety.md` 4.1, 4.2).
 from __future__ import annotations
 
 import re
-from collections import Counter, deque
-from collections.abc import Iterable, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache, reduce
 from operator import or_
@@ -20,7 +20,6 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import AgentView
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_WORDS, Report, Verdict
 
 SKEW_S_MAX = 10.0
@@ -80,7 +79,7 @@ def _is_newer_stored_report(report: Report, kept: Report | None) -> bool:
 
 
 @dataclass(slots=True)
-class _AgentState:
+class AgentState:
     """The latest report of one agent, and the state that decides whether its votes count."""
 
     report: Report | None = None
@@ -93,26 +92,26 @@ class _AgentState:
     fresh: bool = False
     """Whether the agent's votes count."""
     suspect: bool = False
-    sees_nothing: bool = False
+    reports_all_down: bool = False
     """Whether the agent reports every endpoint down while another agent reports some up."""
-    blind: bool = False
+    is_isolated: bool = False
     """Whether the agent reaches none of the anchors (reference hosts), and so has no vote."""
     votes: bytes = b""
     """The agent's votes, one byte per monitor, in the order of ``votes_list``."""
     votes_list: MonitorList | None = None
-    is_unsure: bool = False
+    are_anchors_failing: bool = False
     """Whether the agent may be losing its network, because none of its anchors is both up and
     passing its latest check.
     """
-    is_back: bool = False
+    did_anchors_recover: bool = False
     """Whether the agent's anchors had only just recovered when it cast the "down" votes that are
     still unconfirmed.
     """
-    proven: bytes = b""
+    confirmed_votes: bytes = b""
     """The agent's earlier votes, from before it cast the "down" votes that are still
     unconfirmed.
     """
-    doubted_until_mono: float = float("-inf")
+    unconfirmed_until_mono: float = float("-inf")
     failures: FirstFailures = field(default_factory=FirstFailures)
 
     @property
@@ -186,12 +185,13 @@ class AgentTracker:
     """
 
     def __init__(self) -> None:
-        self._agents: dict[str, _AgentState] = {}
+        self.by_name: dict[str, AgentState] = {}
         self._age_s_max = 45.0
         self._monitors = MonitorList()
         self._anchors: tuple[int, ...] = ()
         self._anchors_checked_s = 0.0
-        self._non_endpoint_indexes: list[int] = []
+        self.anchor_only_indexes: list[int] = []
+        """The indexes of the monitors of anchors that are not also endpoints."""
         self._last_compared_votes: dict[str, bytes] = {}
         self._refreshed_mono = float("-inf")
         self._reason_changed: set[Monitor] = set()
@@ -199,14 +199,14 @@ class AgentTracker:
     def configure(self, settings: Settings) -> None:
         """Use new settings: forget removed agents, and map votes to the new monitor list."""
         has_anchors = bool(settings.anchors)
-        self._agents = {
-            name: self._agents.get(name) or _AgentState(blind=has_anchors)
+        self.by_name = {
+            name: self.by_name.get(name) or AgentState(is_isolated=has_anchors)
             for name in settings.agents
         }
         self._age_s_max = settings.report_max_age_s
         if settings.monitors != self._monitors:
-            for agent in self._agents.values():
-                agent.doubted_until_mono = float("-inf")
+            for agent in self.by_name.values():
+                agent.unconfirmed_until_mono = float("-inf")
         self._monitors = settings.monitors
         self._anchors = tuple(self._monitors.index_of[anchor] for anchor in settings.anchors)
         self._anchors_checked_s = max(
@@ -214,27 +214,27 @@ class AgentTracker:
             default=0.0,
         )
         checked = {e.monitor for lb in settings.loadbalancers for e in lb.endpoints if has_anchors}
-        self._non_endpoint_indexes = [
+        self.anchor_only_indexes = [
             self._monitors.index_of[anchor] for anchor in settings.anchors if anchor not in checked
         ]
-        for agent in self._agents.values():
-            agent.blind = agent.blind and has_anchors
+        for agent in self.by_name.values():
+            agent.is_isolated = agent.is_isolated and has_anchors
             if agent.report is not None:
                 agent.until_mono = fresh_until(agent.report, agent.skew_s, self._age_s_max)
                 self._update_anchor_state(agent)
 
     def add_report(self, report: Report) -> bool:
         """Keep a report unless it is outdated or from an unknown agent; return True if kept."""
-        agent = self._agents.get(report.agent)
+        agent = self.by_name.get(report.agent)
         if agent is None:
             return False
         seen_mono = _seen_mono(report, agent.skew_s)
         # An agent that reconnects resends its latest report. Accept that report even if it is older
         # than the last one recorded for the agent.
-        is_back = agent.report is not None and agent.report.cut_off
+        has_reconnected = agent.report is not None and agent.report.cut_off
         if (
             seen_mono < agent.seen_mono
-            and not is_back
+            and not has_reconnected
             and not _is_newer_stored_report(report, agent.report)
         ):
             return False
@@ -242,15 +242,15 @@ class AgentTracker:
             agent.note_skew(report.arrived_wall - report.sent_wall)
         self._note_changed_reasons(agent.report, report)
         agent.failures.add_report(report, seen_mono)
-        knows_before = self._anchors and agent.report is not None and not agent.blind
-        before = self._votes_of(agent) if knows_before else None
+        had_votes = self._anchors and agent.report is not None and not agent.is_isolated
+        before = self.votes_of(agent) if had_votes else None
         agent.report, agent.seen_mono = report, max(seen_mono, agent.seen_mono)
         agent.votes_list = None
         agent.until_mono = fresh_until(report, agent.skew_s, self._age_s_max)
         self._update_anchor_state(agent)
         if self._anchors:
             self._mark_unconfirmed_failures(agent, before, report.arrived_mono)
-        if report.complete and report.arrived_mono < agent.until_mono and not agent.blind:
+        if report.complete and report.arrived_mono < agent.until_mono and not agent.is_isolated:
             agent.complete_mono = report.arrived_mono
         return True
 
@@ -278,36 +278,38 @@ class AgentTracker:
 
         Returns None unless most agents report that the monitor's check is failing.
         """
-        fresh = (agent.failures for agent in self._agents.values() if agent.fresh)
-        return first_failure(fresh, monitor, len(self._agents) // 2 + 1)
+        fresh = (agent.failures for agent in self.by_name.values() if agent.fresh)
+        return first_failure(fresh, monitor, len(self.by_name) // 2 + 1)
 
     def pop_changed_reasons(self) -> list[int]:
         """Return the indexes of the monitors whose failure reason changed since the last call."""
-        places = [self._monitors.index_of.get(monitor) for monitor in self._reason_changed]
+        indexes = [self._monitors.index_of.get(monitor) for monitor in self._reason_changed]
         self._reason_changed.clear()
-        return sorted(place for place in places if place is not None)
+        return sorted(found for found in indexes if found is not None)
 
-    def refresh(self, now: Now) -> tuple[list[bytes], list[str]]:
-        """Return the votes that count now, and a log message for each agent that gained or lost its
-        vote since the last call.
+    def refresh(self, now: Now, on_change: Callable[[str, AgentState, Now], None]) -> list[bytes]:
+        """Return the votes that count now.
+
+        ``on_change`` is called for each agent that gained or lost its vote since the last call.
         """
         self._refreshed_mono = now.mono
         votes: list[bytes] = []
-        turned: list[str] = []
-        for name, agent in self._agents.items():
-            fresh = agent.report is not None and now.mono < agent.until_mono and not agent.blind
+        for name, agent in self.by_name.items():
+            fresh = (
+                agent.report is not None and now.mono < agent.until_mono and not agent.is_isolated
+            )
             if fresh != agent.fresh:
                 agent.fresh = fresh
-                turned.append(_describe_agent(name, agent))
+                on_change(name, agent, now)
             if fresh:
-                votes.append(self._votes_of(agent))
+                votes.append(self.votes_of(agent))
         self._mark_suspects()
-        if any(a.fresh and now.mono < a.doubted_until_mono for a in self._agents.values()):
-            votes = self._votes_without_unconfirmed(now)
-        return votes, turned
+        if any(a.fresh and now.mono < a.unconfirmed_until_mono for a in self.by_name.values()):
+            return self._votes_without_unconfirmed(now)
+        return votes
 
     def _mark_unconfirmed_failures(
-        self, agent: _AgentState, before: bytes | None, now_mono: float
+        self, agent: AgentState, before: bytes | None, now_mono: float
     ) -> None:
         """Mark an agent's new "down" votes as unconfirmed until the agent has rechecked its
         anchors.
@@ -321,12 +323,12 @@ class AgentTracker:
         """
         until_mono = now_mono + self._anchors_checked_s
         if before is None:
-            agent.proven, agent.is_back = bytes(len(self._monitors)), True
-            agent.doubted_until_mono = until_mono
-        elif _to_bitmask(self._votes_of(agent), _IS_DOWN) & ~_to_bitmask(before, _IS_DOWN):
-            if now_mono >= agent.doubted_until_mono:
-                agent.proven, agent.is_back = before, False
-            agent.doubted_until_mono = until_mono
+            agent.confirmed_votes, agent.did_anchors_recover = bytes(len(self._monitors)), True
+            agent.unconfirmed_until_mono = until_mono
+        elif _to_bitmask(self.votes_of(agent), _IS_DOWN) & ~_to_bitmask(before, _IS_DOWN):
+            if now_mono >= agent.unconfirmed_until_mono:
+                agent.confirmed_votes, agent.did_anchors_recover = before, False
+            agent.unconfirmed_until_mono = until_mono
 
     def _votes_without_unconfirmed(self, now: Now) -> list[bytes]:
         """Return the votes of all agents with a current report, with doubtful "down" votes set to
@@ -336,36 +338,40 @@ class AgentTracker:
         doubtful if another agent reports the endpoint up, or if the agent's own anchor checks are
         failing or have only just recovered.
         """
-        fresh = [agent for agent in self._agents.values() if agent.fresh]
+        fresh = [agent for agent in self.by_name.values() if agent.fresh]
         ups = reduce(or_, (_to_bitmask(agent.votes, _IS_UP) for agent in fresh), 0)
         votes = []
         for agent in fresh:
-            doubted = 0
-            if now.mono < agent.doubted_until_mono:
-                new = _to_bitmask(agent.votes, _IS_DOWN) & ~_to_bitmask(agent.proven, _IS_DOWN)
-                doubted = new if agent.is_unsure or agent.is_back else new & ups
-            number = int.from_bytes(agent.votes) ^ doubted * (DOWN ^ UNKNOWN)
+            unconfirmed = 0
+            if now.mono < agent.unconfirmed_until_mono:
+                new = _to_bitmask(agent.votes, _IS_DOWN) & ~_to_bitmask(
+                    agent.confirmed_votes, _IS_DOWN
+                )
+                unconfirmed = (
+                    new if agent.are_anchors_failing or agent.did_anchors_recover else new & ups
+                )
+            number = int.from_bytes(agent.votes) ^ unconfirmed * (DOWN ^ UNKNOWN)
             votes.append(number.to_bytes(len(agent.votes)))
         return votes
 
-    def _update_anchor_state(self, agent: _AgentState) -> None:
+    def _update_anchor_state(self, agent: AgentState) -> None:
         """Update whether an agent can reach any of its anchors.
 
         An agent that cannot has probably lost its network, and would vote every endpoint down. If
         the agent has not checked its anchors yet, as after a reload, its previous state is kept.
         """
         if self._anchors:
-            votes = self._votes_of(agent)
+            votes = self.votes_of(agent)
             seen = {votes[index] for index in self._anchors}
             if seen != {UNKNOWN}:
-                agent.blind = UP not in seen
+                agent.is_isolated = UP not in seen
             report = agent.report
-            agent.is_unsure = report is not None and all(
+            agent.are_anchors_failing = report is not None and all(
                 votes[index] != UP or _reason(report, self._monitors, index)
                 for index in self._anchors
             )
 
-    def _votes_of(self, agent: _AgentState) -> bytes:
+    def votes_of(self, agent: AgentState) -> bytes:
         """Return the agent's votes in the order of the current monitor list."""
         assert agent.report is not None
         if agent.votes_list is not self._monitors:
@@ -380,19 +386,19 @@ class AgentTracker:
         - It votes no endpoint up, while another agent does.
         - For most endpoints that it votes on, it alone votes down and another agent votes up.
         """
-        votes = {name: agent.votes for name, agent in self._agents.items() if agent.fresh}
+        votes = {name: agent.votes for name, agent in self.by_name.items() if agent.fresh}
         if votes == self._last_compared_votes:
             return
         self._last_compared_votes = votes
-        fresh = [agent for agent in self._agents.values() if agent.fresh]
-        sees_life = [agent for agent in fresh if UP in agent.votes]
-        ups, downs = (_vote_bitmasks(votes.values(), table) for table in (_IS_UP, _IS_DOWN))
+        fresh = [agent for agent in self.by_name.values() if agent.fresh]
+        reporting_up = [agent for agent in fresh if UP in agent.votes]
+        ups, downs = ([_to_bitmask(v, t) for v in votes.values()] for t in (_IS_UP, _IS_DOWN))
         for i, agent in enumerate(fresh):
-            dead = agent.votes.count(DOWN)
-            agent.sees_nothing = bool(sees_life and agent not in sees_life and dead > 1)
+            down = agent.votes.count(DOWN)
+            agent.reports_all_down = bool(reporting_up and agent not in reporting_up and down > 1)
             alone = downs[i] & _union_of_others(ups, i) & ~_union_of_others(downs, i)
-            voted = dead + agent.votes.count(UP)
-            agent.suspect = agent.sees_nothing or (dead > 1 and alone.bit_count() * 2 > voted)
+            voted = down + agent.votes.count(UP)
+            agent.suspect = agent.reports_all_down or (down > 1 and alone.bit_count() * 2 > voted)
 
     def discard_rounds(self) -> None:
         """Forget that the agents have checked all endpoints, so that each must report a full round
@@ -400,12 +406,12 @@ class AgentTracker:
 
         This is called after a long stall of the event loop.
         """
-        for agent in self._agents.values():
+        for agent in self.by_name.values():
             agent.complete_mono = float("-inf")
 
     def count_full_rounds_since(self, since_mono: float) -> int:
         """Return how many agents have reported a full round of checks since ``since_mono``."""
-        return sum(agent.complete_mono >= since_mono for agent in self._agents.values())
+        return sum(agent.complete_mono >= since_mono for agent in self.by_name.values())
 
     def next_expiry(self) -> float | None:
         """Return the next time at which the vote count can change without a new report.
@@ -413,67 +419,41 @@ class AgentTracker:
         That happens when an agent's report expires, or when its new "down" votes start to count
         because it has had time to recheck its anchors.
         """
-        fresh = [agent for agent in self._agents.values() if agent.fresh]
-        doubts = [agent.doubted_until_mono for agent in fresh]
-        pending = [at for at in doubts if at > self._refreshed_mono]
+        fresh = [agent for agent in self.by_name.values() if agent.fresh]
+        confirmations = [agent.unconfirmed_until_mono for agent in fresh]
+        pending = [at for at in confirmations if at > self._refreshed_mono]
         return min([*(agent.until_mono for agent in fresh), *pending], default=None)
-
-    def views(self) -> tuple[AgentView, ...]:
-        return tuple(self._view(name, agent) for name, agent in self._agents.items())
-
-    def _view(self, name: str, agent: _AgentState) -> AgentView:
-        report = agent.report
-        return AgentView(
-            name=name,
-            fresh=agent.fresh,
-            suspect=agent.suspect and agent.fresh,
-            seen_mono=report.seen_mono if report else None,
-            report=report,
-            healthy=self._count_healthy(agent.votes) if agent.fresh else 0,
-            skew_s=agent.skew_s,
-            sentence=_describe_agent(name, agent),
-            votes=self._votes_of(agent) if agent.fresh else b"",
-            is_disregarded=agent.blind or abs(agent.skew_s or 0.0) > SKEW_S_MAX,
-        )
-
-    def _count_healthy(self, votes: bytes) -> int:
-        """Count the up votes, excluding anchors that are not also endpoints."""
-        return votes.count(UP) - sum(votes[index] == UP for index in self._non_endpoint_indexes)
 
     def count(self, votes: Iterable[bytes]) -> VoteCount:
         """Tally the ``votes`` that `refresh` returned into a majority state for each monitor."""
-        counted = count_votes(votes, len(self._monitors), len(self._agents))
+        counted = count_votes(votes, len(self._monitors), len(self.by_name))
         return replace(counted, details=self.details())
 
     def details(self) -> VoteDetails:
         """Return an immutable snapshot of the fresh agents' votes and reports."""
-        fresh = [(a.votes, a.report) for a in self._agents.values() if a.fresh and a.report]
+        fresh = [(a.votes, a.report) for a in self.by_name.values() if a.fresh and a.report]
         return VoteDetails(self._monitors, tuple(fresh))
 
 
 def _reason(report: Report, monitors: MonitorList, index: int) -> Reason | None:
     """Return the agent's reason for a monitor, given its index in ``monitors``."""
-    place: int | None = index
+    found: int | None = index
     if report.monitors is not monitors:
-        place = report.monitors.index_of.get(monitors.monitors[index])
-    return None if place is None else report.reasons.get(place)
-
-
-def _vote_bitmasks(votes: Iterable[bytes], table: bytes) -> list[int]:
-    """Return a bitmask for each agent, with a bit set for each vote that ``table`` selects.
-
-    Bitmasks avoid a slow loop over ten thousand monitors.
-    """
-    return [_to_bitmask(each, table) for each in votes]
+        found = report.monitors.index_of.get(monitors.monitors[index])
+    return None if found is None else report.reasons.get(found)
 
 
 def _to_bitmask(votes: bytes, table: bytes) -> int:
+    """Return a bitmask with a bit set for each vote that ``table`` selects.
+
+    Bitmasks avoid a slow loop over ten thousand monitors.
+    """
     return int.from_bytes(votes.translate(table))
 
 
-def _union_of_others(places: Sequence[int], own: int) -> int:
+def _union_of_others(masks: Sequence[int], own: int) -> int:
     """Return the union of all bitmasks except the one at index ``own``."""
-    others = (place for i, place in enumerate(places) if i != own)
+    others = (mask for i, mask in enumerate(masks) if i != own)
     return reduce(or_, others, 0)
 
 
@@ -482,52 +462,8 @@ def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
     if report.monitors is monitors or report.monitors == monitors:
         return report.votes
     theirs = report.monitors.index_of
-    places = (theirs.get(monitor) for monitor in monitors.monitors)
-    return bytes(UNKNOWN if place is None else report.votes[place] for place in places)
-
-
-def _describe_agent(name: str, agent: _AgentState) -> str:
-    """Describe an agent's state, including why it has no vote or is suspect."""
-    skew = agent.skew_s
-    if skew is not None and abs(skew) > SKEW_S_MAX:
-        return (
-            f"{name} is ignored, because its clock is {abs(skew):.0f} s "
-            f"{'behind' if skew > 0 else 'ahead of'} this host's"
-        )
-    if agent.report is None:
-        return f"{name} has not reported yet"
-    if agent.blind:
-        return f"{name} cannot reach any anchor, so its results are ignored"
-    if not agent.fresh:
-        return _why_not_fresh(name, agent.report, agent)
-    if agent.suspect:
-        what = "reports all endpoints down while other agents do not"
-        if not agent.sees_nothing:
-            what = "is the only agent that reports most endpoints down"
-        return (
-            f"{name} {what}: "
-            f"{_most_common_failure(agent.report) or 'its own network may be broken'}"
-        )
-    return f"{name} is reporting"
-
-
-def _most_common_failure(report: Report) -> str:
-    """Return the most common failure reason in a report, or ""."""
-    said = [one for index, one in report.reasons.items() if report.votes[index] == DOWN]
-    return "".join(str(one) for one, _ in Counter(said).most_common(1))
-
-
-def _why_not_fresh(name: str, report: Report, agent: _AgentState) -> str:
-    if report.sent_wall is None or agent.until_mono > report.arrived_mono:
-        return f"{name} is not reporting"
-    # The agent's reports arrive but have already expired, so "not reporting" would be misleading.
-    age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
-    when = (
-        f"already {age_s:.0f} s old on arrival"
-        if age_s > 0
-        else f"dated {-age_s:.0f} s in the future"
-    )
-    return f"{name} is ignored, because its latest report was {when}"
+    indexes = (theirs.get(monitor) for monitor in monitors.monitors)
+    return bytes(UNKNOWN if found is None else report.votes[found] for found in indexes)
 
 
 _IS_UP = bytes(vote == UP for vote in range(256))

@@ -3,40 +3,61 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
+from typing import Protocol
 
-from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.health.removed_addresses import removed_endpoints
-from dnslb.decide.health.votes import AgentTracker, VoteCount
-from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.health.votes import AgentState, AgentTracker, VoteCount
+from dnslb.decide.selection.balancer import Balancer, Evaluation
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.status import explanations
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.work_queues import DueTimes, WorkQueue
 from dnslb.model.current_time import Now
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import ChangeView
+from dnslb.model.views.status import ChangeView, LoadBalancerView
 
-_HEALTH_CHANGES_LOGGED_MAX = 20
-"""The maximum number of endpoint health changes that one controller pass logs.
-
-The failure of one shared server can change a thousand endpoints at once.
-"""
 _LOADBALANCER_WEIGHT = 4
 """The fixed overhead of evaluating one load balancer, expressed as a number of endpoints."""
 _ENDPOINTS_PER_PASS = 300
 """The most endpoints evaluated per pass, which bounds the delay for other events."""
 
 
+class BalancerListener(Protocol):
+    """Presents the results of a `BalancerSet`; `dnslb.decide.status` implements it."""
+
+    def on_agent_changed(self, name: str, agent: AgentState, now: Now) -> None:
+        """Report that an agent gained or lost its vote."""
+
+    def view(
+        self, balancer: Balancer, result: Evaluation, votes: VoteCount, reads_zones: bool, now: Now
+    ) -> LoadBalancerView:
+        """Return the view of a load balancer that was just evaluated."""
+
+    def frozen_view(
+        self, balancer: Balancer, published: tuple[str, ...] | None, reads_zones: bool
+    ) -> LoadBalancerView:
+        """Return the view of a frozen load balancer."""
+
+    def on_evaluation_failed(self, name: str, error: Exception, now: Now) -> None:
+        """Report that an exception froze a load balancer."""
+
+    def on_pass_ended(self, has_healthy_changed: bool, now: Now) -> None:
+        """Report the health changes in the evaluations of this pass."""
+
+
 class BalancerSet:
     """All of the controller's load balancers, and the queue of those that need evaluation."""
 
     def __init__(
-        self, agents: AgentTracker, zones: ZoneRegistry, store: StoreClient, log: EventLogBuffer
+        self,
+        agents: AgentTracker,
+        zones: ZoneRegistry,
+        store: StoreClient,
+        listener: BalancerListener,
     ) -> None:
         self._agents = agents
         self._zones = zones
         self._store = store
-        self._log = log
+        self._listener = listener
         self.by_name: dict[str, Balancer] = {}
         self.flapped: dict[str, None] = {}
         """The names of the load balancers in which an address has flapped, as an ordered set."""
@@ -113,90 +134,73 @@ class BalancerSet:
     def discount_stall(self, seconds: float, now: Now) -> None:
         """Exclude an event loop stall of ``seconds`` from all running `down-after` timers."""
         for balancer in self.by_name.values():
-            if balancer.is_dying:
-                balancer.discount_stall(seconds, now)
+            if balancer.due_mono is not None:
+                for damper in balancer.dampers.values():
+                    damper.discount_stall(seconds, now)
 
     def count_votes(self, now: Now) -> None:
         """Count the votes of the fresh reports, and queue the load balancers that they affect.
 
         A changed failure reason also queues a load balancer, because the status shows the reason.
         """
-        votes, turned = self._agents.refresh(now)
-        for sentence in turned:
-            self._log.log("agent", f"agent {sentence}", now)
-        reworded = self._agents.pop_changed_reasons()
-        if votes == self._votes and not reworded:
+        votes = self._agents.refresh(now, self._listener.on_agent_changed)
+        new_reasons = self._agents.pop_changed_reasons()
+        if votes == self._votes and not new_reasons:
             return
         self._votes = votes
         before, self.vote_count = self.vote_count, self._agents.count(votes)
-        changed = {*self.vote_count.changed_since(before), *reworded}
+        changed = {*self.vote_count.changed_since(before), *new_reasons}
         self.queue.add({name for index in changed for name in self._names_by_monitor[index]})
 
     def evaluate(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
         """Evaluate as many queued load balancers as fit into one pass, and return their names."""
         self.queue.add(self.due.pop_due(now.mono))
         names: list[str] = []
-        turned: list[tuple[str, str]] = []
-        has_other_living = False
+        has_healthy_changed = False
         room = _ENDPOINTS_PER_PASS
         while self.queue and room > 0:
-            name = self.queue.take()
-            names.append(name)
-            balancer = self.by_name[name]
-            room -= len(balancer.indexes) + _LOADBALANCER_WEIGHT
-            living = balancer.living
-            turned += [(name, text) for text in self._evaluate_one(balancer, now, reads_zones)]
-            has_other_living |= balancer.living != living
+            balancer = self.by_name[self.queue.take()]
+            names.append(balancer.lb.name)
+            room -= len(balancer.lb.endpoints) + _LOADBALANCER_WEIGHT
+            healthy = balancer.healthy
+            balancer.view = self._evaluate_one(balancer, now, reads_zones)
+            has_healthy_changed |= balancer.healthy != healthy
             yield
-        turned.sort(key=lambda turn: turn[0])
-        for name, text in turned[:_HEALTH_CHANGES_LOGGED_MAX]:
-            self._log.log("verdict", text, now, lb=name)
-        if (more := len(turned) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
-            self._log.log(
-                "verdict", f"{explanations.plural(more, 'more endpoint')} changed state", now
-            )
-        if has_other_living:
-            self._log.count("living_changes")
+        self._listener.on_pass_ended(has_healthy_changed, now)
         return names
 
-    def _evaluate_one(self, balancer: Balancer, now: Now, reads_zones: bool) -> list[str]:
-        """Evaluate one load balancer, and describe each endpoint whose health changed."""
-        name = balancer.lb.name
+    def _evaluate_one(self, balancer: Balancer, now: Now, reads_zones: bool) -> LoadBalancerView:
+        """Evaluate one load balancer, or freeze it if that fails, and return its new view."""
+        name, decisions = balancer.lb.name, self._store.decisions
         self.due.put(name, float("inf"))
         ours = self._store.owned_addresses(name)
         published = self._published_addresses(name, ours, reads_zones)
         balancer.unserved = self._zones.not_served_reason(name) if reads_zones else ""
-        stored_ttl, was_raised = self._store.owned_ttl(name)
-        balancer.ttl = (self._zones.ttl(name) if reads_zones else None) or stored_ttl
-        balancer.owned_ttl = stored_ttl
-        balancer.ttl_is_minimum = was_raised and balancer.ttl == stored_ttl
         if balancer.frozen is not None:
             balancer.freeze(balancer.frozen, published)
-            return []
+            return self._listener.frozen_view(balancer, published, reads_zones)
         if reads_zones and published is not None:
-            self._store.decisions.remember_empty_sources(balancer.lb, (*published, *(ours or ())))
-        balancer.empty_sources = self._store.decisions.remembered.empty_sources(name)
+            decisions.remember_empty_sources(balancer.lb, (*published, *(ours or ())))
+        balancer.replacements.empty_sources = decisions.remembered.empty_sources(name)
         try:
-            operator, outages = self._store.operator, self._store.decisions.guard.outages
-            balancer.evaluate(self.vote_count, operator, published, ours or (), outages, now)
-        except Exception as e:  # noqa: BLE001  the boundary of safety.md 4.8
-            sentence = f"its evaluation failed, which is a bug in dnslb ({type(e).__name__})"
-            balancer.freeze(sentence, published)
-            self._log.count("frozen")
-            self._log.log(
-                "frozen",
-                f"{name} cannot fail over, because dnslb has stopped updating it: {sentence}: {e}",
-                now,
+            votes, operator, outages = (
+                self.vote_count,
+                self._store.operator,
+                decisions.guard.outages,
             )
-            return []
+            result = balancer.evaluate(votes, operator, published, ours or (), outages, now)
+            view = self._listener.view(balancer, result, votes, reads_zones, now)
+        except Exception as e:  # noqa: BLE001  the boundary of safety.md 4.8
+            balancer.freeze(type(e), published)
+            self._listener.on_evaluation_failed(name, e, now)
+            return self._listener.frozen_view(balancer, published, reads_zones)
         if balancer.due_mono is not None:
             self.due.put(name, balancer.due_mono)
-        if balancer.flaps:
+        if balancer.has_flap_history:
             self.flapped[name] = None
         else:
             self.flapped.pop(name, None)
-        turned, balancer.turned = balancer.turned, []
-        return turned
+        return view
 
     def _published_addresses(
         self, name: str, ours: tuple[str, ...] | None, reads_zones: bool

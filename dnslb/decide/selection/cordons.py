@@ -7,125 +7,80 @@ An operator's override of the same address takes precedence.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from typing import NamedTuple
+import math
+from collections.abc import Collection, Sequence
+from enum import Enum, auto
 
-from dnslb.decide.selection.desired import AddressCandidate
-from dnslb.decide.status import explanations
-from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy, rtype_of, share_of
-from dnslb.model.operator_commands import Cordon, Override
+from dnslb.decide.selection.inputs import (
+    AddressCandidate,
+    best_healthy_priority,
+    by_family,
+    required_minimums,
+)
+from dnslb.model.balancers.loadbalancer import Policy
 
-_IP_VERSIONS = {"A": "IPv4", "AAAA": "IPv6"}
+
+class CordonExemption(Enum):
+    """The reason why a cordoned address is not drained."""
+
+    NO_OTHER_ADDRESS = auto()
+    NO_OTHER_IPV4 = auto()
+    NO_OTHER_IPV6 = auto()
+    MIN_PUBLISHED = auto()
 
 
-class CordonResult(NamedTuple):
-    """A load balancer's addresses and overrides after its cordons have been applied."""
+def cordon_exemptions(
+    policy: Policy, candidates: Sequence[AddressCandidate], cordoned: set[str]
+) -> dict[str, CordonExemption]:
+    """Return the ``cordoned`` addresses that keep their state; the others are drained.
 
-    candidates: list[AddressCandidate]
-    overrides: Sequence[Override | None]
-    """The override of each endpoint, by position."""
-    note: str = ""
-    """Text to append to the decision's explanation.
-
-    It names the cordoned nodes that were not drained.
+    They are needed if no uncordoned address is healthy. Otherwise, only addresses of the best
+    priority that has a healthy uncordoned address can be needed, for their address family or for
+    `min-published`. Keeping one of a better priority would prevent the failover.
     """
+    best = best_healthy_priority(c for c in candidates if c.address not in cordoned)
+    if best == math.inf:
+        return dict.fromkeys(_last_resort(candidates, cordoned), CordonExemption.NO_OTHER_ADDRESS)
+    active = [c for c in candidates if c.priority == best and not c.is_excluded]
+    exempt: dict[str, CordonExemption] = {}
+    for rtype, family in by_family(active).items():
+        # A family that is entirely cordoned and already withdrawn stays out of DNS.
+        if any(c.published or c.address not in cordoned for c in family):
+            why = CordonExemption.NO_OTHER_IPV4 if rtype == "A" else CordonExemption.NO_OTHER_IPV6
+            exempt |= dict.fromkeys(_last_resort(family, cordoned), why)
+    for group, minimum in required_minimums(policy, active, best):
+        kept = _kept_for_minimum(group, cordoned.difference(exempt), minimum)
+        exempt |= dict.fromkeys(kept, CordonExemption.MIN_PUBLISHED)
+    return exempt
 
 
-def apply_cordons(
-    lb: LoadBalancer, candidates: list[AddressCandidate], overrides: Sequence[Override | None]
-) -> CordonResult:
-    """Drain the addresses of cordoned nodes, except those that must keep serving ``lb``.
+def _last_resort(candidates: Sequence[AddressCandidate], cordoned: Collection[str]) -> list[str]:
+    """Return the cordoned addresses that must serve because no uncordoned address is healthy.
 
-    ``overrides`` has the operator's override for each endpoint, or is empty if there are none.
+    Cordoned addresses that are in DNS stay there unless they are down. A withdrawn one is published
+    again only when every other address is known to be down, because its node may be shut down at
+    any moment.
     """
-    if not lb.cordoned:
-        return CordonResult(candidates, overrides)
-    overrides = overrides or [None] * len(lb.endpoints)
-    overridden = {
-        e.address for e, override in zip(lb.endpoints, overrides, strict=True) if override
-    }
-    nodes = {address: node for address, node in lb.cordoned if address not in overridden}
-    needed = _needed_addresses(lb.policy, candidates, nodes)
-    drains = {
-        address: Cordon.of(lb.name, address, node)
-        for address, node in nodes.items()
-        if address not in needed
-    }
-    return CordonResult(
-        [
-            c._replace(lives=False, unsure=False, drained=True, spare="")
-            if c.address in drains
-            else c
-            for c in candidates
-        ],
-        [drains.get(e.address, own) for e, own in zip(lb.endpoints, overrides, strict=True)],
-        _describe_needed(needed, nodes),
-    )
-
-
-def _needed_addresses(
-    policy: Policy, candidates: Sequence[AddressCandidate], nodes: Mapping[str, str]
-) -> dict[str, str]:
-    """Return the cordoned addresses to leave undrained, each with the reason."""
-    healthy = [c.priority for c in candidates if c.lives and c.address not in nodes]
-    if not healthy:
-        return dict.fromkeys(_last_resort(candidates, nodes), "no uncordoned endpoint is available")
-    # Consider only the best priority that has a healthy uncordoned address. A cordoned address that
-    # was kept at a better priority would prevent the failover to the healthy addresses.
-    best = min(healthy)
-    active = [c for c in candidates if c.priority == best and not c.is_taken_out]
-    families = {
-        rtype: [c for c in active if rtype_of(c.address) == rtype] for rtype in _IP_VERSIONS
-    }
-    needed: dict[str, str] = {}
-    for rtype, family in families.items():
-        if any(c.published or c.address not in nodes for c in family):
-            reason = f"no uncordoned {_IP_VERSIONS[rtype]} endpoint is available"
-            needed |= dict.fromkeys(_last_resort(family, nodes), reason)
-    minimums = [(active, int(policy.min_published))]
-    if (share := policy.min_share) is not None:
-        minimums = [(family, share_of(share, len(family))) for family in families.values()]
-    for group, minimum in minimums:
-        kept = _kept_for_minimum(group, nodes.keys() - needed, minimum)
-        needed |= dict.fromkeys(kept, f"min-published is {policy.min_published_text}")
-    return needed
+    others = [c for c in candidates if c.address not in cordoned]
+    if any(c.state == "healthy" for c in others):
+        return []
+    not_down = [c for c in candidates if c.address in cordoned and c.state != "unhealthy"]
+    if staying := [c.address for c in not_down if c.published]:
+        return staying
+    if any(c.state == "unknown" or (c.last_resort and c.published) for c in others):
+        return []
+    return [c.address for c in not_down]
 
 
 def _kept_for_minimum(
     group: Sequence[AddressCandidate], draining: Collection[str], minimum: int
 ) -> list[str]:
-    """Return the addresses in ``draining`` that stay in DNS so that ``minimum`` addresses serve."""
-    serving = [c for c in group if c.lives or (c.unsure and c.published)]
-    missing = minimum - sum(c.address not in draining for c in serving)
-    able = [c for c in serving if c.address in draining and c.published]
-    return [c.address for c in sorted(able, key=lambda c: not c.lives)[: max(0, missing)]]
+    """Return the addresses in ``draining`` that stay in DNS so that ``minimum`` addresses serve.
 
-
-def _last_resort(candidates: Sequence[AddressCandidate], nodes: Mapping[str, str]) -> list[str]:
-    """Return the cordoned addresses that must serve because no uncordoned address is healthy.
-
-    Cordoned addresses that are in DNS stay there unless they are down. A withdrawn one is published
-    again only as a last resort, when every other address is known to be down, because its node may
-    be shut down at any moment.
+    Healthy addresses are kept before those of unknown health.
     """
-    others = [c for c in candidates if c.address not in nodes]
-    if any(c.lives for c in others):
-        return []
-    cordoned = [c for c in candidates if c.address in nodes]
-    if staying := [c.address for c in cordoned if c.published and (c.lives or c.unsure or c.spare)]:
-        return staying
-    if any(c.unsure or (c.spare and c.published) for c in others):
-        return []
-    return [c.address for c in cordoned if c.lives or c.unsure or c.spare]
-
-
-def _describe_needed(needed: Mapping[str, str], nodes: Mapping[str, str]) -> str:
-    clauses = []
-    for reason in dict.fromkeys(needed.values()):
-        names = list(dict.fromkeys(nodes[one] for one, why in needed.items() if why == reason))
-        subject = "node {} is" if len(names) == 1 else "nodes {} are"
-        clauses.append(
-            f"{subject.format(explanations.join_limited(names, 3))} cordoned in Kubernetes but not "
-            f"drained from DNS, because {reason}"
-        )
-    return "; ".join(clauses)
+    serving = [c for c in group if c.is_serving]
+    lacking = minimum - sum(c.address not in draining for c in serving)
+    in_dns = [c for c in serving if c.address in draining and c.published]
+    in_dns.sort(key=lambda c: c.state != "healthy")
+    return [c.address for c in in_dns[: max(0, lacking)]]

@@ -1,551 +1,282 @@
-"""Chooses the addresses that a load balancer should publish, with the rule and the reason.
+"""The rules that select the addresses which a load balancer should publish (`safety.md` 4.3).
 
-The rules apply in the order given in `safety.md` 4.3. If no address is known to be healthy and some
-are unknown, DNS stays unchanged: unknown is not down.
+`choose_addresses` applies `ADDRESS_RULES`, or `CNAME_RULES`, in order. Each rule is a pure function
+that takes the selection so far and returns the next one. Which rules apply depends on the condition
+of the load balancer:
+
+- "some-healthy": at least one address is healthy.
+- "unknown": none is healthy, but the health of one is unknown or a discovery source has no result.
+- "all-down": every address is unhealthy, drained or forced down.
+
+Before these rules, `candidates.py` gives each address its state. After them, `first_publication.py`
+may delay a name that has no addresses yet, and `dnslb.decide.changes` decides how much of the
+difference from DNS is written now.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping, Sequence
-from typing import Literal, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import Literal
 
 from dnslb.decide.guard.total_outages import LOST_S_MAX, RETURN_S
-from dnslb.decide.status import explanations
-from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, Policy, rtype_of, share_of
+from dnslb.decide.selection.inputs import AddressCandidate, SelectionInput, required_minimums
+from dnslb.decide.selection.result import DesiredAddresses, Rule, Why
+from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, rtype_of
 
-Rule = Literal[
-    "verdict",
-    "min-published",
-    "recovery",
-    "replacement",
-    "unknown",
-    "keep",
-    "all",
-    "fallback",
-    "none",
-    "frozen",
-]
-HOW_SPARE_IS_PUBLISHED = {"site": "as a last resort", "return": "without failback approval"}
-"""The phrase that follows "is published" for each value of `AddressCandidate.spare`."""
+Condition = Literal["some-healthy", "unknown", "all-down"]
+SelectionRule = Callable[[SelectionInput, DesiredAddresses], DesiredAddresses]
 
 
-class AddressCandidate(NamedTuple):
-    """One configured address and its effective state, after flap damping and overrides.
+def choose_addresses(lb: SelectionInput) -> DesiredAddresses:
+    """Return the addresses, or the CNAME target, to publish."""
+    condition, desired = _condition_of(lb), DesiredAddresses()
+    for rule, conditions in CNAME_RULES if lb.policy.is_cname else ADDRESS_RULES:
+        if condition in conditions:
+            desired = rule(lb, desired)
+    return desired
 
-    The address is healthy if ``lives`` is set, and of unknown health if ``unsure`` is set.
-    Otherwise it is drained, forced down or unhealthy.
+
+def _condition_of(lb: SelectionInput) -> Condition:
+    if lb.healthy_priority < math.inf:
+        return "some-healthy"
+    if lb.history.missing_sources or any(c.state == "unknown" for c in lb.candidates):
+        return "unknown"
+    return "all-down"
+
+
+# ------------------------------------------------------------------------------ A and AAAA records
+
+
+def best_priority(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
+    """Select the serving addresses of the active priority, whatever their address family.
+
+    If they are all of unknown health, do not fail over: add nothing, and keep the serving addresses
+    that are in DNS, of every priority.
     """
+    if lb.active_priority < lb.healthy_priority:
+        kept = tuple([c.address for c in lb.serving if c.published])
+        return DesiredAddresses(kept, "verdict").because(Why.BEST_PRIORITY_UNKNOWN, kept)
+    chosen = tuple([c.address for c in lb.serving if c.priority == lb.active_priority])
+    return DesiredAddresses(chosen, "verdict").because(Why.BEST_PRIORITY, chosen)
 
-    address: str
-    priority: int
-    lives: bool
-    unsure: bool
-    drained: bool
-    """Whether the address is drained, which withdraws it regardless of `min-published`."""
-    forced: bool
-    """Whether an operator forced the address down, which withdraws it regardless of
-    `min-published`.
+
+def recovery_grace(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+    """Keep the active priority's other addresses while they may recover from a total outage.
+
+    Otherwise the first address that recovers would get the whole load (`safety.md` 4.9).
     """
-    published: bool
-    """Whether the address is currently in DNS."""
-    lived_mono: float
-    """When the address was last known to be healthy, on the monotonic clock."""
-    spare: Literal["", "site", "return"] = ""
-    """Why this healthy address is kept out of DNS, although it may be published as a last resort.
-
-    "site" means that its whole site is drained. "return" means that it has recovered and waits for
-    the operator to approve the failback. "" means that neither applies.
-    """
-    up_after_s: float | None = None
-    """How long the address must stay up, if that wait is the only reason why it is ``unsure``."""
-    is_unchecked: bool = False
-    """Whether no agent has reported a check result for the address yet."""
-
-    @property
-    def is_taken_out(self) -> bool:
-        """Whether an operator has drained the address or forced it down."""
-        return self.drained or self.forced
-
-
-class AddressHistory(NamedTuple):
-    """The history of a load balancer that affects which addresses are published."""
-
-    lost: Mapping[str, float] = {}
-    """For each address withdrawn as unhealthy, how many seconds before the load balancer's total
-    outage it was withdrawn.
-    """
-    returning: Collection[str] = ()
-    """The addresses that stayed in DNS while all addresses were down, and are still within their
-    grace period to recover.
-    """
-    removed: tuple[str, ...] = ()
-    """The addresses that are published but no longer configured."""
-    new: Collection[str] = ()
-    """The newly configured addresses that have had no health state yet."""
-    missing: Mapping[str, int] = {}
-    """The discovery sources that have no result yet, each with its endpoints' priority.
-
-    It is empty if DNS has nothing that these sources could be expected to replace.
-    """
-    dropped: Collection[str] = ()
-    """The addresses in ``removed`` that do not wait for the sources in ``missing``."""
-    failed: Collection[str] = ()
-    """The removed addresses that have failed while another one is healthy."""
-
-
-class DesiredAddresses(NamedTuple):
-    """The addresses that a load balancer should publish, with the rule and the explanation."""
-
-    addresses: tuple[str, ...]
-    """The addresses in the order of the configuration."""
-    rule: Rule
-    sentence: str
-    awaited: tuple[str, ...] = ()
-    """The newly configured addresses whose health is still unknown.
-
-    Until their health is known, the addresses that were removed from the configuration stay in DNS.
-    """
-
-    @property
-    def mirrors_dns(self) -> bool:
-        """Whether the desired addresses are just those already in DNS, as when health is unknown.
-
-        In that case, a record that matches them is no evidence that dnslb wrote it.
-        """
-        return self.rule in ("unknown", "keep", "frozen")
-
-
-_NO_HISTORY = AddressHistory()
-
-
-def choose_addresses(
-    policy: Policy,
-    candidates: Sequence[AddressCandidate],
-    published: Sequence[str] | None,
-    past: AddressHistory = _NO_HISTORY,
-) -> DesiredAddresses:
-    """Return the addresses to publish.
-
-    ``published`` has the addresses that are in DNS, or is None if they have never been read.
-    """
-    desired = _apply_rules(policy, candidates, published, past)
-    if len(candidates) <= ADDRESSES_MAX:
+    if not lb.history.recovering:
         return desired
-    return _limit_rrsets(desired, candidates, frozenset(published or ()))
+    recovering = set(lb.history.recovering).difference(desired.addresses, lb.excluded())
+    active = [c.address for c in lb.candidates if c.priority == lb.active_priority]
+    if not (kept := [address for address in active if address in recovering]):
+        return desired
+    addresses = lb.in_config_order((*desired.addresses, *kept))
+    return desired._replace(addresses=addresses, rule="recovery").because(Why.RECOVERY_GRACE, kept)
 
 
-def _limit_rrsets(
-    desired: DesiredAddresses, candidates: Sequence[AddressCandidate], published: frozenset[str]
-) -> DesiredAddresses:
-    """Keep `ADDRESSES_MAX` addresses of each record type: healthy first, then those in DNS."""
-    healthy = {c.address for c in candidates if c.lives}
+def min_published(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+    """Keep further addresses that are in DNS, healthy or not, until `min-published` is reached.
+
+    This never adds an address to DNS, and never keeps one that is drained or forced down. Addresses
+    of the active priority are kept first, and then the most recently healthy ones.
+    """
+
+    def rank(c: AddressCandidate) -> tuple[bool, float, int, str]:
+        return c.priority != lb.active_priority, -c.healthy_mono, c.priority, c.address
+
+    chosen = frozenset(desired.addresses)
+    kept: list[str] = []
+    for group, minimum in required_minimums(lb.policy, lb.candidates, lb.active_priority):
+        others = [c for c in group if c.address not in chosen]
+        if (lacking := minimum - (len(group) - len(others))) > 0:
+            eligible = [c for c in others if c.published and not c.is_excluded]
+            kept += [c.address for c in sorted(eligible, key=rank)[:lacking]]
+    if not kept:
+        return desired
+    desired = desired._replace(addresses=lb.in_config_order((*chosen, *kept)), rule="min-published")
+    return desired.because(Why.MIN_PUBLISHED, kept)
+
+
+def fail_static(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
+    """Keep the current records, even unhealthy ones, and add nothing.
+
+    Addresses that are drained or forced down are withdrawn, unless no address would be left.
+    """
+    kept = _without_excluded(lb, _current_records(lb))
+    return DesiredAddresses(kept, "unknown").because(Why.FAIL_STATIC, kept)
+
+
+def keep_until_replaced(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+    """Keep removed addresses while the health of a possible replacement is unknown.
+
+    A replacement is a new address or a discovery source whose priority is at least as good as that
+    of every healthy address (`safety.md` 4.10).
+    """
+    if not (removed := [a for a in lb.history.removed if a not in desired.addresses]):
+        return desired
+    new, sources = lb.replacements(lb.healthy_priority)
+    if not new:
+        removed = [a for a in removed if sources and a not in lb.history.dropped]
+    if not removed:
+        return desired
+    if min((new | sources).values()) < lb.healthy_priority < math.inf:
+        # The healthy addresses are only standbys of the replacement. Add none of them to DNS, where
+        # they would probably stay for just a moment.
+        in_dns = tuple(a for a in desired.addresses if a in (lb.published or ()))
+        desired = DesiredAddresses(in_dns, desired.rule)
+    rule = "replacement" if desired.rule == "verdict" else desired.rule
+    desired = DesiredAddresses((*desired.addresses, *removed), rule, desired.reasons, tuple(new))
+    return desired.because(Why.AWAITING_REPLACEMENT, removed, sources)
+
+
+def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
+    """Apply the `when-all-down` policy.
+
+    - "all" publishes the addresses of all priorities that are not drained, even those that are
+      forced down. If all are drained, it publishes all.
+    - "none" publishes nothing.
+    - "fallback" publishes the fallback addresses. While none is known, it acts like "keep".
+    - "keep" keeps the current records, as `fail_static` does.
+    """
+    match lb.policy.when_all_down:
+        case "all":
+            chosen = [c for c in lb.candidates if c.state != "drained"] or lb.candidates
+            addresses = tuple(c.address for c in chosen)
+            return DesiredAddresses(addresses, "all").because(Why.ALL_DOWN_POLICY)
+        case "none":
+            return DesiredAddresses((), "none").because(Why.ALL_DOWN_POLICY)
+        case "fallback" if lb.policy.fallback:
+            return DesiredAddresses(lb.policy.fallback, "fallback").because(Why.ALL_DOWN_POLICY)
+    current = _current_records(lb)
+    if all(address in lb.history.withdrawn_s for address in current):
+        # These are in DNS only because they were republished. Keep the removed addresses too, since
+        # one of them may be the only address that still works.
+        current = tuple(dict.fromkeys((*current, *lb.history.removed)))
+    kept = _without_excluded(lb, current)
+    return DesiredAddresses(kept, "keep").because(Why.ALL_DOWN_KEPT, kept)
+
+
+def republish_withdrawn(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+    """If the records are kept, publish again the addresses that failed shortly before the rest.
+
+    They must have been withdrawn as unhealthy at most `LOST_S_MAX` before the total outage,
+    and not be drained or forced down (`safety.md` 4.9). Priorities are not mixed; see
+    `_priorities_to_republish`.
+    """
+    eligible = [c for c in lb.candidates if not c.is_excluded]
+    recent = {a for a, age_s in lb.history.withdrawn_s.items() if age_s <= LOST_S_MAX}
+    withdrawn = [c for c in eligible if c.address in recent and not c.published]
+    if desired.rule != "keep" or not withdrawn:
+        return desired
+    in_dns = {c.priority for c in eligible if c.published}
+    priorities = _priorities_to_republish(lb, withdrawn, in_dns)
+    if not (added := {c.address for c in withdrawn if c.priority in priorities}):
+        return desired
+    leaving = lb.excluded() | {c.address for c in eligible if c.priority not in priorities}
+    addresses = lb.in_config_order([*(a for a in desired.addresses if a not in leaving), *added])
+    why = Why.REPUBLISHED if in_dns <= priorities else Why.REPUBLISHED_OVER_STANDBY
+    return DesiredAddresses(addresses, "keep").because(why, added)
+
+
+def _priorities_to_republish(
+    lb: SelectionInput, withdrawn: Sequence[AddressCandidate], in_dns: set[int]
+) -> set[int]:
+    """Return the priorities to have in DNS during a total outage: normally those ``in_dns``.
+
+    If a better priority was withdrawn within `up-after` + `RETURN_S` before the outage, the
+    failover achieved nothing, and that priority replaces the standby. If no priority is in DNS,
+    the best of those ``withdrawn`` is used.
+    """
+    just_before_s = lb.policy.up_after_s + RETURN_S
+    latest = [c.priority for c in withdrawn if lb.history.withdrawn_s[c.address] <= just_before_s]
+    if min(latest, default=math.inf) < min(in_dns, default=math.inf):
+        return {min(latest)}
+    return in_dns or {min(c.priority for c in withdrawn)}
+
+
+def size_limit(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+    """Keep `ADDRESSES_MAX` addresses of each family: healthy ones first, then those in DNS."""
+    if len(lb.candidates) <= ADDRESSES_MAX:
+        return desired
+    healthy = {c.address for c in lb.candidates if c.state == "healthy"}
+    published = frozenset(lb.published or ())
     ranked = sorted(desired.addresses, key=lambda a: (a not in healthy, a not in published))
     excess: set[str] = set()
     for rtype in ("A", "AAAA"):
         excess.update([a for a in ranked if rtype_of(a) == rtype][ADDRESSES_MAX:])
-    if not excess:
-        return desired
-    subject = "1 more address is" if len(excess) == 1 else f"{len(excess)} more addresses are"
-    return desired._replace(
-        addresses=tuple(a for a in desired.addresses if a not in excess),
-        sentence=(
-            f"{desired.sentence}; {subject} not published, because dnslb publishes at most "
-            f"{ADDRESSES_MAX} addresses of each IP version for a name"
-        ),
-    )
+    addresses = tuple(a for a in desired.addresses if a not in excess)
+    desired = desired._replace(addresses=addresses)
+    return desired.because(Why.SIZE_LIMIT, excess) if excess else desired
 
 
-def _apply_rules(
-    policy: Policy,
-    candidates: Sequence[AddressCandidate],
-    published: Sequence[str] | None,
-    past: AddressHistory,
-) -> DesiredAddresses:
-    if any(c.lives for c in candidates):
-        return _keep_until_replaced(
-            _choose_among_healthy(policy, candidates, past), candidates, past
-        )
-    eligible = [c for c in candidates if not c.drained]
-    if past.missing or any(c.unsure for c in eligible):
-        standing = _configured_published(policy, candidates, published or (), past)
-        out = {c.address for c in candidates if c.is_taken_out}
-        addresses = tuple(a for a in standing if a not in out) or standing
-        stays = _describe_kept(addresses, published or (), "DNS is unchanged")
-        sentence = describe_unknown(candidates, past, "address", "addresses", stays)
-        return _keep_until_replaced(
-            DesiredAddresses(addresses, "unknown", sentence), candidates, past
-        )
-    return _apply_all_down_policy(policy, candidates, published, past)
-
-
-def describe_counts(candidates: Sequence[AddressCandidate], noun: str, nouns: str) -> str:
-    """Count the candidates by state, e.g. ``2 of 3 addresses healthy, 1 drained``.
-
-    An address that awaits failback approval counts as healthy. One whose site is drained counts as
-    drained, even if it is published as a last resort.
-    """
-    healthy = drained = forced = 0
-    for c in candidates:
-        if c.spare == "return" or (c.lives and not c.spare):
-            healthy += 1
-        elif c.drained or c.spare:
-            drained += 1
-        elif c.forced:
-            forced += 1
-    total = len(candidates)
-    if total == 1 and not (drained or forced):
-        return f"the only {noun} is {'healthy' if healthy else 'down'}"
-    text = f"{healthy} of {total} {nouns} healthy"
-    for count, state in ((drained, "drained"), (forced, "forced down")):
-        if count and count == total:
-            return f"{_all_of(total, noun, nouns)} {explanations.is_or_are(candidates)} {state}"
-        if count:
-            text += f", {count} {state}"
-    # An address of unknown health that stays in DNS gets a clause of its own from the caller.
-    if unchecked := sum(c.is_unchecked and not c.published for c in candidates):
-        text += f", {unchecked} {explanations.NOT_CHECKED}"
-    return text
-
-
-def describe_unknown(
-    candidates: Sequence[AddressCandidate], past: AddressHistory, noun: str, nouns: str, effect: str
-) -> str:
-    """Explain why no candidate is known to be healthy, although not all are known to be down.
-
-    ``effect`` is a clause on what this means for DNS, or "".
-    """
-    waits = [c.up_after_s for c in candidates if c.up_after_s is not None]
-    if past.missing or not waits:
-        why = _describe_missing_health(candidates, past, noun, nouns)
-        return f"{why}, so {effect}" if effect else why
-    subject = f"{len(waits)} of {len(candidates)} {nouns}"
-    if len(waits) == len(candidates):
-        subject = f"the {noun if len(waits) == 1 else nouns}"
-    why = f"waiting {min(waits):g} s for {subject} to stay up (up-after)"
-    return f"{why}; {effect}" if effect else why
-
-
-def _describe_missing_health(
-    candidates: Sequence[AddressCandidate], past: AddressHistory, noun: str, nouns: str
-) -> str:
-    none = f"no {noun} is known to be healthy"
-    if past.missing:
-        sources = explanations.join_limited(list(past.missing), 3)
-        missing = f"no endpoints have been discovered yet from {sources}"
-        return f"{none} and {missing}" if candidates else missing
-    if all(c.is_unchecked for c in candidates):
-        return "there are no health check results yet"
-    unknown = sum(c.unsure for c in candidates)
-    if unknown == len(candidates):
-        return f"the health of {_all_of(unknown, noun, nouns)} is unknown"
-    return f"{none} ({unknown} of {len(candidates)} unknown)"
-
-
-def _all_of(count: int, noun: str, nouns: str) -> str:
-    return {1: f"the only {noun}", 2: f"both {nouns}"}.get(count, f"all {count} {nouns}")
-
-
-def promote_spares(candidates: list[AddressCandidate]) -> list[AddressCandidate]:
-    """If no address is healthy, fall back on the spare ones by marking them as healthy.
-
-    A spare address passes its checks, but its site is drained or it awaits failback approval. While
-    the health of any address is unknown, spares that are in DNS stay there, but none is added
-    (`safety.md` 4.3).
-    """
-    if any(c.lives for c in candidates) or not any(c.spare for c in candidates):
-        return candidates
-    may_enter = not any(c.unsure for c in candidates)
-    return [
-        c._replace(lives=True, drained=False) if c.spare and (may_enter or c.published) else c
-        for c in candidates
-    ]
-
-
-def families_lost(
-    candidates: Sequence[AddressCandidate],
-    wanted: Collection[str],
-    published: Collection[str] | None,
-) -> tuple[str, ...]:
-    """Return the address family that is missing from DNS because all its addresses are down.
-
-    The result has at most one entry, and is empty unless the other family is published.
-    """
-    willing = [c for c in candidates if not c.is_taken_out]
-    best = min((c.priority for c in willing), default=0)
-    active = min((c.priority for c in willing if c.lives), default=best)
-    standing = {rtype_of(a) for a in (*wanted, *(published or ()))}
-    lost = []
-    for rtype, family in (("A", "IPv4"), ("AAAA", "IPv6")):
-        own = [c for c in willing if c.priority <= active and rtype_of(c.address) == rtype]
-        is_dead = bool(own) and not any(c.lives or c.unsure for c in own)
-        if is_dead and standing and rtype not in standing:
-            lost.append(family)
-    return tuple(lost)
-
-
-def _choose_among_healthy(
-    policy: Policy, candidates: Sequence[AddressCandidate], past: AddressHistory
-) -> DesiredAddresses:
-    """Choose the addresses to publish when at least one address is healthy.
-
-    Normally, only the healthy addresses of the best (lowest) priority are published. Addresses of a
-    better priority that are in DNS but of unknown health stay there. In that case, the other
-    addresses in DNS also stay, unless they are unhealthy.
-    """
-    able = [c for c in candidates if c.lives or (c.unsure and c.published)]
-    active = min(c.priority for c in able)
-    leads = any(c.lives and c.priority == active for c in able)
-    chosen = {c.address for c in able if c.priority == active or (c.published and not leads)}
-    rule: Rule = "verdict"
-    sentence = describe_counts(candidates, "address", "addresses")
-    if len(priorities := {c.priority for c in candidates}) > 1:
-        if leads:
-            tier = "primary" if active == min(priorities) else "standby"
-            sentence += f"; the {tier} (priority {active}) is active"
-        else:
-            sentence += (
-                "; dnslb does not fail over to a standby while the health of the priority "
-                f"{active} endpoints is unknown"
-            )
-    if leads and (unsure := [c.address for c in candidates if c.unsure and c.address in chosen]):
-        verb = (
-            "stays in DNS while its health is unknown"
-            if len(unsure) == 1
-            else "stay in DNS while their health is unknown"
-        )
-        sentence += f"; {explanations.join_limited(unsure, 3)} {verb}"
-    for kind, how in HOW_SPARE_IS_PUBLISHED.items():
-        if spares := [c.address for c in candidates if c.spare == kind and c.address in chosen]:
-            sentence += (
-                f"; {explanations.join_limited(spares)} {explanations.is_or_are(spares)} published "
-                f"{how}, because no other address is available"
-            )
-    returning = [
-        c.address
-        for c in candidates
-        if c.address in past.returning
-        and c.priority == active
-        and not (c.is_taken_out or c.address in chosen)
-    ]
-    if returning:
-        chosen.update(returning)
-        rule = "recovery"
-        verb = "stays" if len(returning) == 1 else "stay"
-        sentence += (
-            f"; {explanations.join_limited(returning, 3)} {verb} in DNS for up to "
-            f"{policy.up_after_s + RETURN_S:g} s after a total outage, to spread the load"
-        )
-    if kept := _kept_for_min_published(policy, candidates, chosen, active):
-        chosen.update(kept)
-        rule = "min-published"
-        verb = "stays" if len(kept) == 1 else "stay"
-        sentence += (
-            f"; {', '.join(kept)} {verb} in DNS (min-published = {policy.min_published_text})"
-        )
-    return DesiredAddresses(
-        tuple(c.address for c in candidates if c.address in chosen), rule, sentence
-    )
-
-
-def _kept_for_min_published(
-    policy: Policy, candidates: Sequence[AddressCandidate], chosen: set[str], active: int
-) -> list[str]:
-    """Return the additional addresses that stay published to satisfy `min-published`."""
-    if (share := policy.min_share) is None:
-        missing = int(policy.min_published) - len(chosen)
-        return _most_recently_healthy(candidates, chosen, active)[:missing] if missing > 0 else []
-    spare = _most_recently_healthy(candidates, chosen, active)
-    kept = []
-    for rtype in ("A", "AAAA"):
-        able = [c for c in candidates if c.priority == active and not c.is_taken_out]
-        size = sum(rtype_of(c.address) == rtype for c in able)
-        missing = share_of(share, size) - sum(rtype_of(a) == rtype for a in chosen)
-        kept += [a for a in spare if rtype_of(a) == rtype][: max(0, missing)]
-    return kept
-
-
-def _most_recently_healthy(
-    candidates: Sequence[AddressCandidate], chosen: set[str], active: int
-) -> list[str]:
-    """Return the addresses that are in DNS but not in ``chosen``, with the best one to keep first.
-
-    Addresses of the ``active`` priority come first, and then the most recently healthy ones.
-    Addresses that are drained or forced down are excluded.
-    """
-    spare = [
-        c for c in candidates if c.published and not c.is_taken_out and c.address not in chosen
-    ]
-    spare.sort(key=lambda c: (c.priority != active, -c.lived_mono, c.priority, c.address))
-    return [c.address for c in spare]
-
-
-def _keep_until_replaced(
-    desired: DesiredAddresses, candidates: Sequence[AddressCandidate], past: AddressHistory
-) -> DesiredAddresses:
-    """Keep removed addresses published until the health of their replacements is known."""
-    chosen = frozenset(desired.addresses)
-    removed = [a for a in past.removed if a not in chosen]
-    if not removed:
-        return desired
-    active = min((c.priority for c in candidates if c.lives), default=math.inf)
-    new = frozenset(past.new)
-    awaited = {
-        c.address: c.priority
-        for c in candidates
-        if c.address in new and c.unsure and not (c.published or c.is_taken_out)
-    }
-    awaited = {one: p for one, p in {**awaited, **past.missing}.items() if p <= active}
-    unchecked = tuple(one for one in awaited if one not in past.missing)
-    removed = [a for a in removed if unchecked or a not in past.dropped]
-    if not (awaited and removed):
-        return desired
-    addresses, why = desired.addresses, f"{desired.sentence}; "
-    if min(awaited.values()) < active < math.inf:
-        # The new addresses have a better priority, but their health is not known yet. Add nothing
-        # to DNS until it is, or standby addresses would be published for a moment.
-        standing = {c.address for c in candidates if c.published}
-        addresses, why = tuple(a for a in addresses if a in standing), ""
-    verb = "stays" if len(removed) == 1 else "stay"
-    sentence = (
-        f"{why}{explanations.join_limited(removed)} (no longer configured) {verb} in DNS until "
-        + explanations.describe_awaited(unchecked, [one for one in awaited if one in past.missing])
-    )
-    rule: Rule = "replacement" if desired.rule == "verdict" else desired.rule
-    return DesiredAddresses((*addresses, *removed), rule, sentence, unchecked)
-
-
-def _apply_all_down_policy(
-    policy: Policy,
-    candidates: Sequence[AddressCandidate],
-    published: Sequence[str] | None,
-    past: AddressHistory,
-) -> DesiredAddresses:
-    """Apply the `when-all-down` policy to a load balancer without a healthy address."""
-    head = describe_counts(candidates, "address", "addresses")
-    match policy.when_all_down:
-        case "keep":
-            return _keep_published(head, policy, candidates, published, past)
-        case "all":
-            willing = tuple(c.address for c in candidates if not c.drained)
-            addresses = willing or tuple(c.address for c in candidates)
-            return DesiredAddresses(
-                addresses,
-                "all",
-                f"{head}, so unhealthy addresses are published (when-all-down = all)",
-            )
-        case "fallback" if not policy.fallback:
-            names = explanations.join_limited(policy.fallback_names)
-            head = f"{head}, and the fallback {names} has no known address"
-            return _keep_published(head, policy, candidates, published, past)
-        case "fallback":
-            return DesiredAddresses(
-                policy.fallback,
-                "fallback",
-                f"{head}, so the fallback is published (when-all-down = fallback)",
-            )
-        case "none":
-            return DesiredAddresses(
-                (), "none", f"{head}, so no address is published (when-all-down = none)"
-            )
-
-
-def _configured_published(
-    policy: Policy,
-    candidates: Sequence[AddressCandidate],
-    published: Sequence[str],
-    past: AddressHistory,
-) -> tuple[str, ...]:
-    """Return the addresses in DNS that are still configured.
+def _current_records(lb: SelectionInput) -> tuple[str, ...]:
+    """Return the addresses in DNS that are still configured, as an endpoint or as a fallback.
 
     If none of them is, return the other addresses in DNS, so that the name is not left empty.
     """
-    known = dict.fromkeys([*(c.address for c in candidates), *policy.fallback])
-    in_dns = frozenset(published)
-    configured = tuple(a for a in known if a in in_dns)
-    return configured or tuple(a for a in published if a not in past.failed)
+    published = dict.fromkeys(lb.published or ())
+    configured = dict.fromkeys([*(c.address for c in lb.candidates), *lb.policy.fallback])
+    current = tuple(a for a in configured if a in published)
+    return current or tuple(a for a in published if a not in lb.history.failed)
 
 
-def _keep_published(
-    head: str,
-    policy: Policy,
-    candidates: Sequence[AddressCandidate],
-    published: Sequence[str] | None,
-    past: AddressHistory,
-) -> DesiredAddresses:
-    """Choose the addresses to publish when all are down and ``when-all-down = keep``.
+def _without_excluded(lb: SelectionInput, addresses: tuple[str, ...]) -> tuple[str, ...]:
+    """Drop the addresses that are drained or forced down, unless none would be left."""
+    excluded = lb.excluded()
+    return tuple(a for a in addresses if a not in excluded) or addresses
 
-    This policy never empties a name that has addresses. The addresses in DNS stay, except for those
-    that are drained or forced down. Addresses that were withdrawn as unhealthy shortly before the
-    outage are published again.
+
+ADDRESS_RULES: Sequence[tuple[SelectionRule, Sequence[Condition]]] = (
+    (best_priority, ["some-healthy"]),
+    (recovery_grace, ["some-healthy"]),
+    (min_published, ["some-healthy"]),
+    (fail_static, ["unknown"]),
+    (keep_until_replaced, ["some-healthy", "unknown"]),
+    (when_all_down, ["all-down"]),
+    (republish_withdrawn, ["all-down"]),
+    (size_limit, ["some-healthy", "unknown", "all-down"]),
+)
+
+
+# ----------------------------------------------------------------------------------- CNAME records
+
+
+def best_target(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
+    """Select one serving target of the best priority: the published one, or else the first listed.
+
+    So a published target of unknown health is replaced only by a healthy one of a better priority.
     """
-    standing = _configured_published(policy, candidates, published or (), past)
-    if all(a in past.lost for a in standing):
-        # Keep the addresses that were removed from the configuration too: one of them may be the
-        # only address that still works.
-        standing = tuple(dict.fromkeys((*standing, *past.removed)))
-    out = {c.address for c in candidates if c.is_taken_out}
-    back, displaced = _republished_in_outage(policy, candidates, past)
-    wanted = {a for a in standing if not (a in out or a in displaced)} | back
-    restored = back or wanted.intersection(past.lost)
-    kept = _describe_kept(wanted, published or (), "the current records are kept")
-    effect = f", so {kept}" if kept else ""
-    if wanted and wanted.isdisjoint(c.address for c in candidates):
-        effect = (
-            f", so DNS keeps {explanations.join_limited(sorted(wanted), 3)}, which "
-            f"{explanations.is_or_are(wanted)} not among the endpoints"
-        )
-    if back:
-        what = f"{explanations.join_limited(sorted(back), 3)} {explanations.is_or_are(back)}"
-        effect = f", so {what} added back as a last resort"
-        if displaced:
-            effect += ", in place of the standby"
-    elif restored or not wanted:
-        last = wanted or set(standing)
-        what = explanations.join_limited(sorted(last), 3)
-        if last == {c.address for c in candidates}:
-            what = "it" if len(last) == 1 else "they"
-        effect = f"; {what} {'stays' if len(last) == 1 else 'stay'} in DNS as a last resort"
-    text = f"{head}{effect} (when-all-down = {policy.when_all_down})"
-    if not (back or published):  # There are no records to keep, or none are known.
-        text = f"{head}, so {'DNS is unchanged' if published is None else 'no record is created'}"
-    order = dict.fromkeys([*(c.address for c in candidates), *standing])
-    return DesiredAddresses(tuple(a for a in order if a in wanted) or standing, "keep", text)
+    best = (min(lb.serving, key=lambda c: (c.priority, not c.published)).address,)
+    return DesiredAddresses(best, "verdict").because(Why.BEST_TARGET, best)
 
 
-def _describe_kept(wanted: Collection[str], published: Sequence[str], all_of_it: str) -> str:
-    """Return a clause for an explanation, such as "192.0.2.1 stays in DNS", or "" if none does.
+def keep_target_until_replaced(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+    """Keep a removed target while a replacement that is better than the selected one is unknown.
 
-    If all published addresses stay, the text ``all_of_it`` is used instead of listing them.
+    Otherwise a standby would be published for just a moment.
     """
-    staying = frozenset(wanted)
-    stay = [address for address in published if address in staying]
-    if len(stay) == len(published):
-        return all_of_it
-    verb = "stays" if len(stay) == 1 else "stay"
-    return f"{explanations.join_limited(stay, 3)} {verb} in DNS" if stay else ""
+    removed = lb.history.removed
+    if not removed or any(
+        c.state == "unknown" for c in lb.serving if c.address in desired.addresses
+    ):
+        return desired
+    new, sources = lb.replacements(lb.active_priority - 1)
+    if not (new or sources):
+        return desired
+    desired = DesiredAddresses(removed, "replacement", awaited=tuple(new))
+    return desired.because(Why.AWAITING_TARGET, removed, sources)
 
 
-def _republished_in_outage(
-    policy: Policy, candidates: Sequence[AddressCandidate], past: AddressHistory
-) -> tuple[set[str], set[str]]:
-    """Return the addresses to add to DNS and to remove from it when all addresses are down.
+def keep_target(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
+    """Leave the record unchanged, even if its target is drained, forced down or removed."""
+    rule: Rule = "unknown" if _condition_of(lb) == "unknown" else "keep"
+    return DesiredAddresses(lb.published or (), rule).because(Why.TARGET_KEPT)
 
-    The addresses to add are those that were withdrawn as this total outage began. The addresses to
-    remove are the standby addresses that replaced them just before the standbys failed too. Undoing
-    both changes keeps addresses of only one priority in DNS.
-    """
-    willing = [c for c in candidates if not c.is_taken_out]
-    lost = [
-        c for c in willing if not c.published and past.lost.get(c.address, math.inf) <= LOST_S_MAX
-    ]
-    if not lost:
-        return set(), set()
-    late_s = policy.up_after_s + RETURN_S
-    late = min((c.priority for c in lost if past.lost[c.address] <= late_s), default=None)
-    standing = {c.priority for c in willing if c.published}
-    if late is not None and (not standing or late < min(standing)):
-        displaced = {c.address for c in willing if c.published and c.priority != late}
-        return {c.address for c in lost if c.priority == late}, displaced
-    priorities = standing or {min(c.priority for c in lost)}
-    return {c.address for c in lost if c.priority in priorities}, set()
+
+CNAME_RULES: Sequence[tuple[SelectionRule, Sequence[Condition]]] = (
+    (best_target, ["some-healthy"]),
+    (keep_target_until_replaced, ["some-healthy"]),
+    (keep_target, ["unknown", "all-down"]),
+)

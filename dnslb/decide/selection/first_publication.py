@@ -6,10 +6,11 @@ See `safety.md` 3.3.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 
-from dnslb.decide.selection.desired import DesiredAddresses
-from dnslb.decide.status.explanations import join_limited
+from dnslb.decide.selection.desired import choose_addresses
+from dnslb.decide.selection.inputs import SelectionInput
+from dnslb.decide.selection.result import DesiredAddresses, Why
 from dnslb.model.balancers.loadbalancer import rtype_of
 
 PRIMARY_WAIT_S = 10.0
@@ -20,24 +21,27 @@ _DESIRED_SETS_MAX = 100
 class FirstPublication:
     """The history of one name from startup until dnslb owns addresses there."""
 
-    __slots__ = ("_desired_sets", "_first_read", "wait_until_mono")
+    __slots__ = ("_desired_sets", "_first_read", "_wait_until_mono")
 
     def __init__(self) -> None:
         # The RRsets that were desired while the health of every endpoint was known.
         self._desired_sets: set[frozenset[str]] = set()
         self._first_read: Collection[frozenset[str]] | None = None
-        self.wait_until_mono = math.inf
-        """When the wait for a preferred endpoint ends; infinite if it has not begun."""
+        # When the wait for a preferred endpoint ends; infinite if it has not begun.
+        self._wait_until_mono = math.inf
 
-    def note_published(self, published: Sequence[str] | None) -> None:
-        """Record the addresses in DNS, if this is the first time that they are known."""
-        if self._first_read is None and published is not None:
-            self._first_read = _split_by_type(published)
+    def record(self, lb: SelectionInput, desired: DesiredAddresses) -> None:
+        """Remember the first read of the name, and ``desired`` if all health states are known."""
+        if self._first_read is None and lb.published is not None:
+            self._first_read = _split_by_type(lb.published)
             # Only the leader runs discovery, so time that was spent as a follower does not count.
-            self.wait_until_mono = math.inf
-
-    def note_desired(self, desired: DesiredAddresses) -> None:
-        """Record a decision that was made while the health of every endpoint was known."""
+            self._wait_until_mono = math.inf
+        if unknown := [c for c in lb.candidates if c.state == "unknown"]:
+            if not all(c.up_after_s for c in unknown):
+                return
+            # `up-after` does not apply to an address that is in DNS, which adoption assumes.
+            voted = [c._replace(state="healthy") if c.up_after_s else c for c in lb.candidates]
+            desired = choose_addresses(SelectionInput(lb.policy, voted, lb.published, lb.history))
         if len(self._desired_sets) < _DESIRED_SETS_MAX and not desired.mirrors_dns:
             self._desired_sets.update(_split_by_type(desired.addresses))
 
@@ -46,29 +50,29 @@ class FirstPublication:
         found = frozenset(values)
         return found in (self._first_read or ()) and found in self._desired_sets
 
-    def await_primary(
+    def wait_for_primary(
         self,
+        lb: SelectionInput,
+        desired: DesiredAddresses,
         pending: Mapping[str, int],
-        active: float,
-        published: Sequence[str] | None,
+        timers: list[float],
         now_mono: float,
-    ) -> DesiredAddresses | None:
-        """Leave DNS unchanged while a better priority than ``active`` has no first result.
+    ) -> DesiredAddresses:
+        """Leave DNS unchanged for up to `PRIMARY_WAIT_S`, rather than begin with a standby.
 
-        ``pending`` has the priority of each address and discovery source without a result. Returns
-        None if there is nothing to wait for, or the wait is over.
+        This applies while no configured address is in DNS, and something in ``pending`` has a
+        better priority than every healthy address. ``pending`` has the priority of each address and
+        discovery source that has had no result yet.
         """
-        awaited = [one for one, priority in pending.items() if priority < active]
-        if not awaited:
-            return None
-        self.wait_until_mono = min(self.wait_until_mono, now_mono + PRIMARY_WAIT_S)
-        if now_mono >= self.wait_until_mono:
-            return None
-        sentence = (
-            f"waiting up to {PRIMARY_WAIT_S:g} s for the first result from "
-            f"{join_limited(awaited, 3)}; DNS is unchanged"
-        )
-        return DesiredAddresses(tuple(published or ()), "unknown", sentence)
+        if desired.mirrors_dns or any(c.published for c in lb.candidates):
+            return desired
+        if awaited := [one for one, priority in pending.items() if priority < lb.healthy_priority]:
+            self._wait_until_mono = min(self._wait_until_mono, now_mono + PRIMARY_WAIT_S)
+        timers.append(self._wait_until_mono)
+        if not awaited or now_mono >= self._wait_until_mono:
+            return desired
+        unchanged = DesiredAddresses(lb.published or (), "unknown")
+        return unchanged.because(Why.AWAITING_PRIMARY, awaited)
 
 
 def _split_by_type(addresses: Collection[str]) -> list[frozenset[str]]:

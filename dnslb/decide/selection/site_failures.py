@@ -1,30 +1,13 @@
-"""Counts the addresses of each site, and detects a failed site that may be withdrawn entirely."""
+"""Detects a failed site that may be withdrawn entirely."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
-from dnslb.decide.selection.desired import AddressCandidate
 from dnslb.model.balancers.loadbalancer import share_of
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import Member
-from dnslb.model.views.status import SiteCounts
-
-
-def count_by_site(
-    sites: Mapping[str, str], candidates: Iterable[AddressCandidate]
-) -> Mapping[str, SiteCounts]:
-    """Count a load balancer's addresses per site; ``sites`` maps addresses to their sites."""
-    found: dict[str, SiteCounts] = {}
-    for c in candidates if sites else ():
-        if (site := sites.get(c.address)) is not None:
-            total, living, dead, published = found.get(site, SiteCounts())
-            is_dead = not (c.lives or c.unsure or c.is_taken_out)
-            found[site] = SiteCounts(
-                total + 1, living + c.lives, dead + is_dead, published + c.published
-            )
-    return found
 
 
 class SiteLosses:
@@ -51,5 +34,5 @@ class SiteLosses:
         others = sizes.keys() - {worst}
         if not (worst and others and share > 0):
             return None
-        stands = all(lost[site] <= share_of(share, sizes[site]) for site in others)
-        return worst if stands else None
+        are_others_within_limit = all(lost[site] <= share_of(share, sizes[site]) for site in others)
+        return worst if are_others_within_limit else None

@@ -14,7 +14,7 @@ from types import MappingProxyType
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import Problem
-from dnslb.decide.selection.balancer import find_pause
+from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.status.alerts import readiness
 from dnslb.decide.status.alerts.balancers import (
     check_detection_alert,

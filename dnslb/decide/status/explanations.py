@@ -8,18 +8,14 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from sys import intern
 
 from dnslb.api.text import (
     is_or_are as is_or_are,  # noqa: PLC0414
     join_limited as join_limited,  # noqa: PLC0414
     plural as plural,  # noqa: PLC0414
 )
-from dnslb.decide.health.votes import VoteDetails
-from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PROTOCOLS
 from dnslb.model.dns.records import ServerLag, serial_distance
 from dnslb.model.operator_commands import Cordon, Override, Pause
-from dnslb.model.votes.health import Verdict
 
 _REASON_LENGTH_MAX = 100
 RCODE_KEY_REFUSED = "KEY REFUSED"
@@ -27,8 +23,6 @@ RCODE_KEY_REFUSED = "KEY REFUSED"
 _RCODE_TRUNCATED = "TRUNCATED"
 """The `ServerLag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
 _ADDRESSES_SHOWN = 3
-_BAD_RESPONSES = frozenset({"status", "external-redirect", "no-match", "default-page"})
-"""The kinds of failed HTTP checks that may depend on the requested path."""
 OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The past participle for each kind of override."""
 NO_MAJORITY = "health is unknown, because"
@@ -36,99 +30,6 @@ NO_MAJORITY = "health is unknown, because"
 
 ``dnslb demo`` hides the events that contain this phrase.
 """
-
-
-def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
-    """Describe the agents' votes, e.g. ``2 of 3 agents report down (connection refused)``.
-
-    With a single agent there is no voting, so the text describes the health check itself.
-    """
-    total = seen.ups + seen.downs + seen.unknowns
-    if total == 0:
-        return f"{NO_MAJORITY} there are no agents"
-    if seen.state == "up":
-        if total == 1:
-            return "health check passed"
-        return intern(f"{seen.ups} of {total} agents report up")
-    if seen.state == "down":
-        text = f"{seen.downs} of {total} agents report down" if total > 1 else "health check failed"
-        message = _describe_failure(vote_details, index)
-        if "(" in message:  # Avoid nested parentheses.
-            return f"{text}: {message}"
-        return f"{text} ({message})" if message else text
-    if not (seen.ups or seen.downs) and (reason := vote_details.why_inconclusive(index)):
-        return f"{NO_MAJORITY} the check was inconclusive: {reason.detail}"
-    if total == 1:
-        return f"{NO_MAJORITY} the agent has no usable check result"
-    return f"{NO_MAJORITY} {_describe_missing_majority(seen, total // 2 + 1)}"
-
-
-def describe_state_change(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
-    """Describe an endpoint's new health state for an event, e.g. ``up (2 of 3 agents agree)``.
-
-    The event is logged as soon as there is a majority, so it leads with the result, not the count.
-    """
-    total = seen.ups + seen.downs + seen.unknowns
-    if total <= 1 or seen.state == "unknown":
-        return describe_votes(seen, index, vote_details)
-    if seen.state == "up":
-        return intern(f"up ({seen.ups} of {total} agents agree)")
-    text = f"down ({seen.downs} of {total} agents agree)"
-    message = _describe_failure(vote_details, index)
-    return f"{text}: {message}" if message else text
-
-
-def _describe_missing_majority(seen: Verdict, needed: int) -> str:
-    """Say why votes fall short of the ``needed`` majority: a disagreement, or too few results."""
-    if seen.ups and seen.downs:
-        return f"the agents disagree ({seen.ups} up, {seen.downs} down; {needed} must agree)"
-    if not (results := seen.ups or seen.downs):
-        return "no agent has a usable check result"
-    have = "1 agent has" if results == 1 else f"{results} agents have"
-    return f"only {have} a check result ({'up' if seen.ups else 'down'}) and {needed} are required"
-
-
-def _describe_failure(vote_details: VoteDetails, index: int) -> str:
-    """Return why a check failed, with the requested path if the endpoint's URL does not show it."""
-    if (reason := vote_details.why_down(index)) is None:
-        return ""
-    # An agent adds its diagnosis, which names the path, only some time after the first failure.
-    is_explained = reason.detail or reason.redirected_to
-    if is_explained or reason.kind not in _BAD_RESPONSES:
-        return str(reason)
-    monitor = vote_details.monitors.monitors[index]
-    if monitor.path or monitor.protocol not in HTTP_PROTOCOLS:
-        return str(reason)
-    link = " for the default path" if reason.kind == "status" else "; dnslb requested"
-    return f"{reason}{link} {DEFAULT_PATH}"
-
-
-def describe_endpoint(
-    seen: Verdict,
-    index: int,
-    vote_details: VoteDetails,
-    override: Override | None,
-    waiting_s: float | None,
-    flaps: int,
-) -> str:
-    """Describe the state of one endpoint.
-
-    The text contains no ages, so it changes only when the state does. ``waiting_s`` is how long the
-    state must last before it takes effect, or None if it is in effect.
-    """
-    text = describe_votes(seen, index, vote_details)
-    if override is not None:
-        whose = f"its site {override.site} is " if override.site else ""
-        return f"{whose}{describe_override(override)}; {text}"
-    if waiting_s is not None:
-        outcome = "healthy if it stays up" if seen.state == "up" else "failed if it stays down"
-        text += f"; counts as {outcome} for {waiting_s:g} s"
-        if flaps and seen.state == "up":
-            text += f" ({plural(flaps, 'recent flap')})"
-    return text
-
-
-AWAITS_APPROVAL = "recovered, but stays out of DNS until approved (manual failback)"
 
 
 def describe_pending_failback(addresses: Sequence[str]) -> str:
@@ -346,12 +247,3 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
 def format_time(wall: float) -> str:
     """Format a wall-clock time as RFC 3339 in UTC, to the second."""
     return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-
-
-def describe_awaited(addresses: Sequence[str], sources: Sequence[str]) -> str:
-    """Describe the new addresses and discovery sources that a removed address waits for."""
-    clauses = [f"the health of {join_limited(addresses)} is known"] if addresses else []
-    if sources:
-        verb = "provides" if len(sources) == 1 else "provide"
-        clauses.append(f"{join_limited(sources)} {verb} endpoints")
-    return " and ".join(clauses)

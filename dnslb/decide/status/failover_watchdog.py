@@ -14,7 +14,8 @@ from typing import Literal, NamedTuple
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.guard.total_outages import RETURN_S
-from dnslb.decide.selection.balancer import Balancer, find_override, find_pause
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.selection.overrides import find_override, find_pause
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext
@@ -226,7 +227,7 @@ class FailoverWatchdog:
         ready = {
             address: priority
             for address, priority in health.healthy.items()
-            if address not in balancer.awaiting
+            if address not in balancer.awaiting_failback
             and self._has_passed(_end_of_up_after(balancer, address, mono), mono)
         }
         return _beyond_min_published(lb, ready or health.healthy, failing)

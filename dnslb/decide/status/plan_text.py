@@ -10,6 +10,7 @@ from dnslb.decide.changes import reasons
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.guard.startup_gate import GateState, StartupGate
 from dnslb.decide.status.explanations import describe_external_edit, describe_pending_failback
+from dnslb.decide.status.selection_text import describe_causing_override, describe_selection
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Pause
 from dnslb.model.state.decision_settings import Settings
@@ -84,7 +85,7 @@ def _explain_update(d: RRsetDifference, added: Sequence[str], withdrawn: Sequenc
     overrides = {
         address: override
         for address in (*added, *withdrawn)
-        if (override := d.balancer.describe_causing_override(address, adds=address in added))
+        if (override := describe_causing_override(d.balancer, address, adds=address in added))
     }
     return prefix_with_overrides(overrides, added, withdrawn, text) if overrides else text
 
@@ -93,7 +94,7 @@ def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Seq
     """Explain part of a difference: an external edit, a removed address, or the health decision."""
     if d.ownership == "drifted":
         return "reverting a change made outside dnslb"
-    balancer, selection = d.balancer, d.balancer.desired.sentence
+    balancer, selection = d.balancer, describe_selection(d.balancer)
     if not (gone := sorted(d.unconfigured.intersection(withdrawn))):
         return selection
     # Avoid "no longer": an address that was added outside dnslb was never configured.
@@ -102,7 +103,7 @@ def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Seq
     if d.ownership == "unmanaged":
         text = "replacing an unmanaged record"
     # Healthy addresses that take their place need no explanation of their own.
-    are_healthy = balancer.desired.rule == "verdict" and balancer.living.issuperset(added)
+    are_healthy = balancer.desired.rule == "verdict" and balancer.healthy.issuperset(added)
     explains_all = len(gone) == len(withdrawn) and (are_healthy or not added)
     return text if explains_all else f"{text}; {selection}"
 

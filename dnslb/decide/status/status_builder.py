@@ -14,6 +14,7 @@ from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
 from dnslb.decide.health.votes import AgentTracker, VoteCount
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.status.agent_views import agent_views
 from dnslb.decide.status.alert_list import AlertList
 from dnslb.decide.status.alerts.agents import agent_alerts, startup_gate_alerts
 from dnslb.decide.status.alerts.balancers import site_alerts
@@ -157,7 +158,7 @@ class StatusBuilder:
             text = None if problem is None else describe_detection_problem(name, problem)
             self._alert_list.update_check_detection(name, text)
         self._detector.changed_problems.clear()
-        agents, sites = self._agents.views(), self._sites.views(operator)
+        agents, sites = agent_views(self._agents), self._sites.views(operator)
         self._restarting = _restarting_agents(agents, settings, now)
         alerts, is_starting = self._agent_alerts(agents, settings, now)
         alerts += self._gate_alerts(context, agents)

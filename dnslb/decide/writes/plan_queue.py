@@ -166,7 +166,7 @@ class PlanQueue:
             # A new CNAME must be planned, because the planner raises the alert if the name has to
             # wait for a cluster upgrade.
             return False
-        if balancer.awaiting or decisions.guard.outages.awaiting_failback(name):
+        if balancer.awaiting_failback or decisions.guard.outages.awaiting_failback(name):
             return False
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
         different, equal = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)

@@ -34,7 +34,7 @@ def lapsed_rejections(
             return True
         if name in unevaluated or not writer.queue.has_planned(name):
             return False
-        if balancer.unsure or balancer.due_mono is not None:
+        if balancer.unknown or balancer.due_mono is not None:
             return False
         if kind in ("withdrawal", "return"):
             return balancer.desired.rule not in ("unknown", "frozen")

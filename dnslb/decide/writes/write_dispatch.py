@@ -86,7 +86,7 @@ def _leaves_enough(
     rrsets = {rtype: zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes}
     rrsets |= {change.key.rtype: change.after for change in changes}
     left = desired.intersection(v for one in rrsets.values() if one for v in one.values)
-    has_healthy = not left.isdisjoint(balancer.living) or desired.isdisjoint(balancer.living)
+    has_healthy = not left.isdisjoint(balancer.healthy) or desired.isdisjoint(balancer.healthy)
     return has_healthy and len(left) >= min(max(lb.min_published_count, 1), len(desired))
 
 

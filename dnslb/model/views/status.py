@@ -259,6 +259,8 @@ class LoadBalancerView:
     """Whether the provider stored ``ttl`` when dnslb asked for a lower one."""
     owned_ttl: int | None = None
     """The TTL that dnslb last wrote or adopted; it differs from ``ttl`` after an external edit."""
+    explanation: str = ""
+    """Why ``desired`` was selected. This is also ``sentence``, unless ``unserved`` is set."""
     ignored_cordons: str = ""
     """Which cordoned Kubernetes nodes stay in DNS, and why; "" if none does."""
     is_new: bool = False

@@ -91,7 +91,7 @@ def test_published_address_counts_as_healthy_without_recovery_delay() -> None:
     damper = FlapDamper()
     damper.set_state("up", START)
     assert damper.settle(Policy(), True, START) is None
-    assert damper.damped_state == "living"
+    assert damper.damped_state == "healthy"
 
 
 def test_status_shows_when_the_recovery_delay_of_an_address_ends() -> None:
@@ -111,7 +111,12 @@ def test_status_shows_when_the_recovery_delay_of_an_address_ends() -> None:
 
 
 def waits(
-    policy: Policy, lives_s: float, deaths: int, *, is_ordered: bool = False, restarts: bool = False
+    policy: Policy,
+    lives_s: float,
+    deaths: int,
+    *,
+    is_overridden: bool = False,
+    restarts: bool = False,
 ) -> list[float]:
     """How long it waits after each death, if it lives for so long each time. ``restarts``: dnslb
     does, each time that the address has returned."""
@@ -120,7 +125,7 @@ def waits(
     damper.settle(policy, True, now)
     for _ in range(deaths):
         now = now.later(lives_s)
-        damper.set_state("down", now, is_ordered=is_ordered)
+        damper.set_state("down", now, is_overridden=is_overridden)
         damper.settle(policy, True, now)
         now = now.later(2)
         damper.set_state("up", now)
@@ -152,8 +157,8 @@ def test_explicit_up_after_applies_from_the_first_recovery() -> None:
 
 
 def test_failure_under_an_override_is_not_counted_as_a_flap() -> None:
-    assert waits(AT_ONCE, 20, 9, is_ordered=True) == [0] * 9
-    assert waits(Policy(), 20, 9, is_ordered=True) == pytest.approx([3] * 9)
+    assert waits(AT_ONCE, 20, 9, is_overridden=True) == [0] * 9
+    assert waits(Policy(), 20, 9, is_overridden=True) == pytest.approx([3] * 9)
 
 
 def test_restarting_a_drained_server_is_not_counted_as_a_flap() -> None:

@@ -10,7 +10,7 @@ from dnslb.daemon.notify.incidents import problems_in
 from dnslb.decide.changes import plan
 from dnslb.decide.events_and_actions import LeaseChanged, PublicationChecked, SettingsChanged
 from dnslb.decide.selection import balancer as balancer_module
-from dnslb.decide.selection.desired import DesiredAddresses
+from dnslb.decide.selection.result import DesiredAddresses, Why
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor
@@ -77,10 +77,10 @@ def test_write_that_hangs_fires_30_s_after_down_after_and_resolves(down_after_s)
 
 def test_bug_in_address_selection_is_caught(monkeypatch):
     world = healthy()
-    wrong = DesiredAddresses((A, B), "verdict", "a wrong reason")
+    wrong = DesiredAddresses((A, B), "verdict").because(Why.MIN_PUBLISHED, [A])
     monkeypatch.setattr(balancer_module, "choose_addresses", lambda *_: wrong)
     world.vote_all({A: "down"})
-    assert fires_after(world, 30).sentence.endswith(": a wrong reason")
+    assert fires_after(world, 30).sentence.endswith(f": {A} stays in DNS (min-published = 1)")
 
 
 def test_bug_in_the_planner_is_caught(monkeypatch):

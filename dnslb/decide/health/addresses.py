@@ -1,0 +1,216 @@
+"""Tracks the health of one load balancer's endpoints, grouped by the address that they publish."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from dnslb.decide.health.damping import FlapDamper
+from dnslb.decide.health.votes import VoteCount
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.current_time import Now
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_WORDS, VerdictState
+
+NO_ADDRESSES: frozenset[str] = frozenset()
+"""An empty set that all load balancers share, since each separate one would take 216 bytes."""
+_NO_ROLES: Mapping[int, tuple[int, ...]] = {}
+
+
+def worst_position(states: Sequence[int], positions: Iterable[int]) -> int:
+    """Return the first of ``positions`` that has the worst state: down, then unknown, then up."""
+    return min(positions, key=lambda p: (DOWN, UNKNOWN, UP).index(states[p]))
+
+
+class MonitoredAddress(NamedTuple):
+    """One address of a load balancer, with the endpoints that publish it and its flap damper."""
+
+    address: str
+    positions: tuple[int, ...]
+    """The indexes of this address's endpoints in `LoadBalancer.endpoints`."""
+    endpoints: int
+    """The number of endpoints that the status shows; all auto-detected checks count as one."""
+    priority: int
+    """The best (lowest) priority among this address's endpoints."""
+    damper: FlapDamper
+    roles: Mapping[int, tuple[int, ...]]
+    """The positions for each priority, best first; empty if the address has only one priority.
+
+    For example, a primary database can also be the standby for its replicas.
+    """
+
+    def best_role(self, states: Sequence[int]) -> tuple[int, int]:
+        """Return the best priority at which the address is not down, and its state there.
+
+        ``states`` has each endpoint's state, by position. The worst state of a priority's endpoints
+        applies. A priority of unknown state is not skipped, because unknown is not down.
+        """
+        if len(self.positions) == 1:
+            return self.priority, states[self.positions[0]]
+        for priority, positions in self.roles.items() or [(self.priority, self.positions)]:
+            if (state := states[worst_position(states, positions)]) != DOWN:
+                return priority, state
+        return self.priority, DOWN
+
+    def vote(
+        self, lb: LoadBalancer, states: Sequence[int], *, is_forced_up: bool
+    ) -> tuple[int, VerdictState]:
+        """Return the `best_role`, with an unknown state if the checks cannot be trusted.
+
+        That is so for the failure of an auto-detected check that the address has never passed, and
+        for a success if no check verifies the address's role.
+        """
+        priority, state = self.best_role(states)
+        if state == DOWN and self.address in lb.visits.unseen:
+            return priority, "unknown"
+        if state == UP and not is_forced_up and lb.lacks_role_check(self.address, priority):
+            return priority, "unknown"
+        return priority, VOTE_WORDS[state]
+
+
+class HealthChange(NamedTuple):
+    """A new health state of an address at one priority, for the event log."""
+
+    position: int
+    """The position of the endpoint that has the worst state."""
+    is_whole_address: bool
+    """Whether all endpoints of the address have that state."""
+
+
+class BalancerHealth:
+    """The health state of each endpoint of a load balancer, and each address's flap damper."""
+
+    def __init__(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
+        self.lb = lb
+        self.indexes = indexes
+        """The index of each endpoint's monitor in the monitor list, by position."""
+        self.dampers = {address: FlapDamper() for address in lb.addresses}
+        self.addresses = _group_by_address(lb, self.dampers)
+        self.states = bytes(len(lb.endpoints))
+        """The majority's vote on each endpoint, by position."""
+        self.since_wall: list[float] = []
+        """When each of these states began; empty from a reload until the next `update`."""
+        self._since_before_reload: dict[Endpoint, float] = {}
+        # The last reported state of each endpoint's address at that endpoint's priority.
+        self._reported = bytearray(len(lb.endpoints))
+        # The CNAME targets that resolved when their health was last known.
+        self._resolved = NO_ADDRESSES
+
+    def reconfigure(self, lb: LoadBalancer) -> None:
+        """Use a new configuration; the addresses and endpoints that stay keep their state."""
+        old, self.lb = self.lb.endpoints, lb
+        if self.since_wall:
+            self._since_before_reload = dict(zip(old, self.since_wall, strict=True))
+            self.since_wall = []
+        states = dict(zip(old, self.states, strict=True))
+        self.states = bytes([states.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
+        known = {(e.address, e.priority): s for e, s in zip(old, self._reported, strict=True)}
+        self._reported = bytearray(
+            known.get((e.address, e.priority), UNKNOWN) for e in lb.endpoints
+        )
+        self.dampers = {a: self.dampers.get(a) or FlapDamper() for a in lb.addresses}
+        self.addresses = _group_by_address(lb, self.dampers)
+
+    def update(self, votes: VoteCount, now: Now) -> list[HealthChange]:
+        """Record the endpoints' health states, and return the changes that are worth logging."""
+        if not self.since_wall:
+            known, self._since_before_reload = self._since_before_reload, {}
+            self.since_wall = [known.get(e, now.wall) for e in self.lb.endpoints]
+        before, self.states = self.states, bytes(map(votes.states.__getitem__, self.indexes))
+        if self.states == before:
+            return []
+        changed = {p for p, state in enumerate(self.states) if state != before[p]}
+        self.since_wall = [now.wall if p in changed else s for p, s in enumerate(self.since_wall)]
+        return [
+            change
+            for one in self.addresses
+            if not changed.isdisjoint(one.positions)
+            for positions in one.roles.values() or [one.positions]
+            if (change := self._report(one, positions))
+        ]
+
+    def _report(self, one: MonitoredAddress, positions: Sequence[int]) -> HealthChange | None:
+        """Return a change if the endpoints of one address and priority have a new state."""
+        worst = worst_position(self.states, positions)
+        state = self.states[worst]
+        if state == self._reported[worst] or (
+            state == DOWN and one.address in self.lb.visits.unseen
+        ):
+            return None
+        for position in positions:
+            self._reported[position] = state
+        return HealthChange(worst, all(self.states[p] == state for p in one.positions))
+
+    def down_since(self) -> dict[str, float]:
+        """Return the wall-clock time at which each down address first had a down endpoint.
+
+        Addresses that have never passed their auto-detected check count as unknown, not as down.
+        """
+        if DOWN not in self.states:
+            return {}
+        down = {one.address for one in self.addresses if one.best_role(self.states)[1] == DOWN}
+        down -= self.lb.visits.unseen
+        found: dict[str, float] = {}
+        for e, state, since in zip(self.lb.endpoints, self.states, self.since_wall, strict=True):
+            if state == DOWN and e.address in down:
+                found[e.address] = min(since, found.get(e.address, since))
+        return found
+
+    def unchecked_among(self, addresses: Collection[str], votes: VoteCount) -> Collection[str]:
+        """Return those of ``addresses`` that have had no health state, and have no check result."""
+        if not addresses:
+            return NO_ADDRESSES
+        return {
+            one.address
+            for one in self.addresses
+            if one.address in addresses and one.damper.settled is None
+            if not any(votes.has_result(self.indexes[p]) for p in one.positions)
+        }
+
+    def unresolved_targets(self, votes: VoteCount, published: Collection[str]) -> set[str]:
+        """Return the CNAME targets that are not known to resolve.
+
+        While a target's health is unknown, as after a restart, it is assumed to resolve only if it
+        is already in DNS or has resolved earlier.
+        """
+        unresolved = set()
+        for one in self.addresses:
+            resolves = _target_resolves(votes, [self.indexes[p] for p in one.positions])
+            if resolves is None:
+                resolves = one.address in published or one.address in self._resolved
+            elif resolves != (one.address in self._resolved):
+                self._resolved = (self._resolved ^ {one.address}).intersection(self.dampers)
+            if not resolves:
+                unresolved.add(one.address)
+        return unresolved
+
+
+def _target_resolves(votes: VoteCount, indexes: Sequence[int]) -> bool | None:
+    """Return whether the target of these monitors resolves; None if their health is unknown."""
+    reasons = (votes.details.why_down(i) for i in indexes if votes.states[i] == DOWN)
+    if any(reason is not None and reason.kind == "unresolved" for reason in reasons):
+        return False
+    return None if all(votes.states[i] == UNKNOWN for i in indexes) else True
+
+
+def _group_by_address(
+    lb: LoadBalancer, dampers: Mapping[str, FlapDamper]
+) -> list[MonitoredAddress]:
+    by_address: dict[str, list[int]] = {}
+    for position, endpoint in enumerate(lb.endpoints):
+        by_address.setdefault(endpoint.address, []).append(position)
+    detected, addresses = frozenset(lb.visits.checks), []
+    for address, positions in by_address.items():
+        shown = {None if detected and lb.endpoints[p] in detected else p for p in positions}
+        priorities = sorted({lb.endpoints[p].priority for p in positions})
+        roles = _NO_ROLES
+        if len(priorities) > 1:
+            roles = {
+                priority: tuple(p for p in positions if lb.endpoints[p].priority == priority)
+                for priority in priorities
+            }
+        addresses.append(
+            MonitoredAddress(
+                address, tuple(positions), len(shown), priorities[0], dampers[address], roles
+            )
+        )
+    return addresses

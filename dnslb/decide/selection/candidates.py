@@ -1,0 +1,203 @@
+"""Gives each address its effective state, from its health, overrides and cordons.
+
+`resolve_states` applies the first steps of `safety.md` 4.3, in this order:
+
+1. `damped_health`: the agents' votes, delayed by `up-after` and `down-after`.
+2. `overrides`: force-down, force-up, drain, and then manual failback.
+3. `cordons`: a cordoned address is drained, unless DNS needs it.
+4. `standby_failback`: a recovered standby needs no failback approval.
+5. `last_resort`: if no address is healthy, some drained ones count as healthy.
+
+The rules in `desired.py` then select among the results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+
+from dnslb.decide.guard.total_outages import OutageTracker
+from dnslb.decide.guard.withdrawal_guard import failback_id, is_approved
+from dnslb.decide.health.addresses import BalancerHealth
+from dnslb.decide.health.damping import DampedState
+from dnslb.decide.health.votes import VoteCount
+from dnslb.decide.selection.cordons import CordonExemption, cordon_exemptions
+from dnslb.decide.selection.inputs import (
+    AddressCandidate,
+    AddressState,
+    LastResort,
+    best_healthy_priority,
+)
+from dnslb.decide.selection.overrides import effective_override, find_override
+from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, LoadBalancer
+from dnslb.model.current_time import Now
+from dnslb.model.operator_commands import Cordon, OperatorState, Override
+from dnslb.model.votes.health import UP
+
+
+@dataclass(slots=True)
+class AddressStates:
+    """The addresses of a load balancer with their states, and what else explains those states."""
+
+    candidates: list[AddressCandidate]
+    overrides: Sequence[Override | None]
+    """The override or cordon of each endpoint, by position; may be empty if there are none."""
+    unchecked: Collection[str]
+    """The addresses without an override for which no agent has reported a result yet."""
+    exempt_cordons: Mapping[str, CordonExemption]
+
+
+def resolve_states(
+    health: BalancerHealth,
+    votes: VoteCount,
+    operator: OperatorState,
+    outages: OutageTracker,
+    published: frozenset[str],
+    timers: list[float],
+    now: Now,
+) -> AddressStates:
+    """Return the state of each address, and add the end of each damping delay to ``timers``."""
+    lb = health.lb
+    overrides = [find_override(operator, lb.name, e) for e in lb.endpoints if operator.overrides]
+    usable = overrides
+    if lb.policy.is_cname:
+        # Even an override must not publish a target that does not resolve.
+        unresolved = health.unresolved_targets(votes, published)
+        usable = [
+            None if o and o.kind == "force-up" and e.address in unresolved else o
+            for o, e in zip(overrides, lb.endpoints, strict=False)
+        ]
+    unapproved = _needing_failback_approval(health, operator, outages, now) - published
+    candidates = _damped_health(health, usable, unapproved, published, timers, now)
+    unknown = {c.address for c in candidates if c.state == "unknown"}
+    states = AddressStates(candidates, overrides, health.unchecked_among(unknown, votes), {})
+    if lb.cordoned:
+        _cordons(lb, states)
+    if unapproved:
+        _standby_failback(lb, states, outages)
+    _last_resort(states)
+    return states
+
+
+def _damped_health(
+    health: BalancerHealth,
+    overrides: Sequence[Override | None],
+    unapproved: Collection[str],
+    published: frozenset[str],
+    timers: list[float],
+    now: Now,
+) -> list[AddressCandidate]:
+    """Advance each address's flap damper, and apply its overrides to the damped state."""
+    lb, votes, cordoned = health.lb, bytearray(health.states), dict(health.lb.cordoned)
+    for position, override in enumerate(overrides):
+        if override and override.kind == "force-up":
+            votes[position] = UP
+    candidates = []
+    for one in health.addresses:
+        address, damper = one.address, one.damper
+        own = [overrides[p] for p in one.positions] if overrides else ()
+        kind = override.kind if own and (override := effective_override(own)) else None
+        priority, vote = one.vote(lb, votes, is_forced_up=kind == "force-up")
+        # A failure during an override or a cordon is planned, and does not count as a flap.
+        damper.set_state(vote, now, is_overridden=kind is not None or address in cordoned)
+        if (due_mono := damper.settle(lb.policy, address in published, now)) is not None:
+            timers.append(due_mono)
+        state, last_resort = _overrides(damper.damped_state, kind, own, address in unapproved)
+        is_rising = state == "unknown" and vote == "up"
+        candidates.append(
+            AddressCandidate(
+                address,
+                priority,
+                state,
+                address in published,
+                damper.healthy_mono,
+                last_resort,
+                damper.up_after_s(lb.policy, now.mono) if is_rising else 0.0,
+            )
+        )
+    return candidates
+
+
+def _overrides(
+    health: DampedState, kind: str | None, own: Sequence[Override | None], needs_approval: bool
+) -> tuple[AddressState, LastResort | None]:
+    """Apply the ``kind`` of override in effect for an address; ``own`` has all of its overrides."""
+    if kind == "force-down":
+        return "forced-down", None
+    if kind == "force-up":
+        return "healthy", None
+    if kind == "drain":
+        is_usable = health == "healthy" and all(o is None or o.has_last_resort for o in own)
+        return "drained", "site-drained" if is_usable else None
+    if health == "healthy" and needs_approval:
+        return "drained", "awaiting-failback"
+    return health, None
+
+
+def _needing_failback_approval(
+    health: BalancerHealth, operator: OperatorState, outages: OutageTracker, now: Now
+) -> set[str]:
+    """Return the addresses that were withdrawn as unhealthy and need approval to return.
+
+    This applies only with `failback = "manual"` (`safety.md` 4.12).
+    """
+    lb = health.lb
+    if not (waiting := outages.awaiting_failback(lb.name)):
+        return set()
+    if lb.policy.failback != "manual":
+        outages.allow_failback(lb.name, tuple(waiting))
+    elif not lb.sources or len(waiting) > ADDRESSES_MAX:
+        # An address that is no longer configured needs no approval any more. With discovery, the
+        # requirement normally stays, because a source such as Consul may omit an address only while
+        # it is down.
+        outages.allow_failback(lb.name, [a for a in waiting if a not in health.dampers])
+    waiting = outages.awaiting_failback(lb.name)
+    return {a for a in waiting if not is_approved(operator, failback_id(lb.name, a), now)}
+
+
+def _cordons(lb: LoadBalancer, states: AddressStates) -> None:
+    """Drain the cordoned addresses that have no override, except those that DNS needs."""
+    pairs = list(zip(lb.endpoints, states.overrides or [None] * len(lb.endpoints), strict=True))
+    overridden = {endpoint.address for endpoint, override in pairs if override}
+    nodes = {address: node for address, node in lb.cordoned if address not in overridden}
+    exempt = states.exempt_cordons = cordon_exemptions(lb.policy, states.candidates, set(nodes))
+    drains = {a: Cordon.of(lb.name, a, node) for a, node in nodes.items() if a not in exempt}
+    states.overrides = [drains.get(endpoint.address, override) for endpoint, override in pairs]
+    states.candidates = [
+        c._replace(state="drained", last_resort=None) if c.address in drains else c
+        for c in states.candidates
+    ]
+
+
+def _standby_failback(lb: LoadBalancer, states: AddressStates, outages: OutageTracker) -> None:
+    """Let recovered standby addresses count as healthy without failback approval.
+
+    While addresses of a better priority are healthy, the recovery of a standby changes nothing in
+    DNS. For a CNAME, the same is true of a target with the same priority as the published one.
+    """
+    candidates = states.candidates
+    best = best_healthy_priority(candidates)
+    if lb.policy.is_cname and any(c.published and c.state == "healthy" for c in candidates):
+        best -= 1
+    waiting = (c for c in candidates if c.last_resort == "awaiting-failback")
+    standbys = {c.address for c in waiting if c.priority > best}
+    outages.allow_failback(lb.name, standbys)
+    states.candidates = [
+        c._replace(state="healthy", last_resort=None) if c.address in standbys else c
+        for c in candidates
+    ]
+
+
+def _last_resort(states: AddressStates) -> None:
+    """If no address is healthy, let the addresses with a `last_resort` count as healthy.
+
+    While the health of any address is unknown, this applies only to those that are in DNS.
+    """
+    found = {c.state for c in states.candidates}
+    if "healthy" not in found:
+        states.candidates = [
+            c._replace(state="healthy")
+            if c.last_resort and (c.published or "unknown" not in found)
+            else c
+            for c in states.candidates
+        ]

@@ -1,0 +1,144 @@
+"""The inputs of address selection: each address's state, the records in DNS, and the history."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Literal, NamedTuple
+
+from dnslb.model.balancers.loadbalancer import Policy, rtype_of, share_of
+
+AddressState = Literal["healthy", "unknown", "unhealthy", "drained", "forced-down"]
+"""The effective state of an address, after flap damping and overrides (`candidates.py`).
+
+An address that is forced up is healthy. One that is cordoned or awaits failback is drained.
+"""
+LastResort = Literal["site-drained", "awaiting-failback"]
+"""Why an address that passes its checks may be published only if no other address is healthy."""
+
+
+class AddressCandidate(NamedTuple):
+    """One configured or discovered address of a load balancer."""
+
+    address: str
+    priority: int
+    """A lower number is a better priority: 0 is the primary, and the others are standbys."""
+    state: AddressState
+    published: bool
+    """Whether the address is currently in DNS."""
+    healthy_mono: float
+    """When the address was last known to be healthy, on the monotonic clock."""
+    last_resort: LastResort | None = None
+    """If set, the state is "drained", or "healthy" while the address serves as the last resort."""
+    up_after_s: float = 0.0
+    """How long a new address must stay up, while it is waiting for its first health state."""
+
+    @property
+    def is_excluded(self) -> bool:
+        """Whether the address is drained or forced down."""
+        return self.state in ("drained", "forced-down")
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the address is healthy, or of unknown health but in DNS: unknown is not down."""
+        return self.state == "healthy" or (self.state == "unknown" and self.published)
+
+
+class AddressHistory(NamedTuple):
+    """The history of a load balancer that affects which addresses are published."""
+
+    withdrawn_s: Mapping[str, float] = {}
+    """For each address that was withdrawn as unhealthy and has not recovered, how many seconds
+    before the current total outage it was withdrawn. Empty unless all addresses are down.
+    """
+    recovering: Collection[str] = ()
+    """During the grace period after a total outage, the addresses that were in DNS at its end."""
+    removed: tuple[str, ...] = ()
+    """The addresses that dnslb published, and that are still in DNS but no longer configured.
+
+    Those that are down, or were drained or forced down at their removal, are not included.
+    """
+    new: Collection[str] = ()
+    """The newly configured addresses that have had no health state yet."""
+    missing_sources: Mapping[str, int] = {}
+    """The discovery sources that have no result yet, each with its endpoints' priority.
+
+    It is empty if DNS has nothing that these sources could be expected to replace.
+    """
+    dropped: Collection[str] = ()
+    """The addresses in ``removed`` that do not wait for ``missing_sources``."""
+    failed: Collection[str] = ()
+    """The addresses that are no longer configured and have failed, while another one is healthy."""
+
+
+class SelectionInput:
+    """Everything on which the selection of one load balancer's addresses depends."""
+
+    def __init__(
+        self,
+        policy: Policy,
+        candidates: Sequence[AddressCandidate],
+        published: tuple[str, ...] | None,
+        history: AddressHistory,
+    ) -> None:
+        self.policy = policy
+        self.candidates = candidates
+        """The addresses in the order of the configuration."""
+        self.published = published
+        """All addresses in DNS, whether configured or not; None if they have never been read."""
+        self.history = history
+        self.serving = [c for c in candidates if c.is_serving]
+        self.active_priority = min([c.priority for c in self.serving], default=math.inf)
+        """The best priority that has a serving address."""
+        self.healthy_priority = best_healthy_priority(self.serving)
+        """The best priority that has a healthy address; infinite if no address is healthy."""
+
+    def excluded(self) -> set[str]:
+        """Return the addresses that are drained or forced down."""
+        return {c.address for c in self.candidates if c.is_excluded}
+
+    def in_config_order(self, addresses: Iterable[str]) -> tuple[str, ...]:
+        """Sort addresses in the order of the configuration, with unconfigured ones last."""
+        order = {c.address: index for index, c in enumerate(self.candidates)}
+        return tuple(sorted(addresses, key=lambda address: order.get(address, len(order))))
+
+    def replacements(self, priority_max: float) -> tuple[dict[str, int], dict[str, int]]:
+        """Return what might yet replace a removed address, at ``priority_max`` or better.
+
+        These are the new, unpublished addresses of unknown health, and the discovery sources that
+        have no result yet. Both come with their priorities.
+        """
+        new, sources = self.history.new, self.history.missing_sources
+        unknown = [c for c in self.candidates if c.state == "unknown" and not c.published]
+        addresses = {
+            c.address: c.priority
+            for c in unknown
+            if c.address in new and c.priority <= priority_max
+        }
+        return addresses, {source: p for source, p in sources.items() if p <= priority_max}
+
+
+def best_healthy_priority(candidates: Iterable[AddressCandidate]) -> float:
+    """Return the best priority that has a healthy address, or infinity if none has."""
+    return min([c.priority for c in candidates if c.state == "healthy"], default=math.inf)
+
+
+def by_family(candidates: Sequence[AddressCandidate]) -> dict[str, list[AddressCandidate]]:
+    """Return the IPv4 and the IPv6 addresses, by record type."""
+    return {t: [c for c in candidates if rtype_of(c.address) == t] for t in ("A", "AAAA")}
+
+
+def required_minimums(
+    policy: Policy, candidates: Sequence[AddressCandidate], priority: float
+) -> list[tuple[Sequence[AddressCandidate], int]]:
+    """Return each group of addresses to which `min-published` applies, with its minimum.
+
+    A number applies to all addresses together. A percentage applies to each address family, and is
+    taken, rounding up, of its addresses at ``priority`` that are not drained or forced down.
+    """
+    if (share := policy.min_share) is None:
+        return [(candidates, int(policy.min_published))]
+    return [
+        (family, share_of(share, sum(c.priority == priority and not c.is_excluded for c in family)))
+        for family in by_family(candidates).values()
+    ]

@@ -1,0 +1,79 @@
+"""The result of address selection: the desired addresses, with typed reasons.
+
+`dnslb.decide.status.selection_text` turns the reasons into sentences.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from enum import Enum, auto
+from typing import Literal, NamedTuple
+
+Rule = Literal[
+    "verdict",
+    "min-published",
+    "recovery",
+    "replacement",
+    "unknown",
+    "keep",
+    "all",
+    "fallback",
+    "none",
+    "frozen",
+]
+"""The `rule` that the control API reports for a selection. "verdict" means health alone."""
+
+
+class Why(Enum):
+    """The effect of a selection rule. Each comment names the reason's ``subjects``."""
+
+    BEST_PRIORITY = auto()  # the selected addresses
+    BEST_PRIORITY_UNKNOWN = auto()  # the addresses that stay
+    RECOVERY_GRACE = auto()  # the addresses that stay
+    MIN_PUBLISHED = auto()  # the addresses that stay
+    FAIL_STATIC = auto()  # the addresses that stay
+    AWAITING_REPLACEMENT = auto()  # the removed addresses that stay
+    ALL_DOWN_POLICY = auto()
+    ALL_DOWN_KEPT = auto()  # the addresses that stay
+    REPUBLISHED = auto()  # the addresses that are published again
+    REPUBLISHED_OVER_STANDBY = auto()  # the addresses that are published again
+    SIZE_LIMIT = auto()  # the addresses that are left out
+    BEST_TARGET = auto()  # the selected target
+    AWAITING_TARGET = auto()  # the removed target that stays
+    TARGET_KEPT = auto()
+    AWAITING_PRIMARY = auto()  # the addresses and discovery sources that have no result
+
+
+class SelectionReason(NamedTuple):
+    """One step of a selection's explanation."""
+
+    why: Why
+    subjects: Collection[str] = ()
+    sources: Collection[str] = ()
+    """The discovery sources for which removed addresses wait."""
+
+
+class DesiredAddresses(NamedTuple):
+    """The addresses that a load balancer should publish, and why."""
+
+    addresses: tuple[str, ...] = ()
+    """The addresses in the order of the configuration."""
+    rule: Rule = "unknown"
+    reasons: tuple[SelectionReason, ...] = ()
+    awaited: tuple[str, ...] = ()
+    """The new addresses of unknown health, for which removed addresses stay in DNS."""
+
+    @property
+    def mirrors_dns(self) -> bool:
+        """Whether the desired addresses are just those already in DNS, as when health is unknown.
+
+        In that case, a record that matches them is no evidence that dnslb wrote it.
+        """
+        return self.rule in ("unknown", "keep", "frozen")
+
+    def because(
+        self, why: Why, subjects: Collection[str] = (), sources: Collection[str] = ()
+    ) -> DesiredAddresses:
+        """Return this selection with one more reason."""
+        reasons = (*self.reasons, SelectionReason(why, subjects, sources))
+        return DesiredAddresses(self.addresses, self.rule, reasons, self.awaited)

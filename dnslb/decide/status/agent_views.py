@@ -1,0 +1,75 @@
+"""Builds the view of each health agent, and says why an agent has no vote or is suspect."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from dnslb.decide.health.votes import SKEW_S_MAX, AgentState, AgentTracker
+from dnslb.model.views.status import AgentView
+from dnslb.model.votes.health import DOWN, UP, Report
+
+
+def agent_views(agents: AgentTracker) -> tuple[AgentView, ...]:
+    """Return the view of each configured agent."""
+    return tuple(_view(agents, name, agent) for name, agent in agents.by_name.items())
+
+
+def _view(agents: AgentTracker, name: str, agent: AgentState) -> AgentView:
+    # Anchors that are not also endpoints do not count as healthy endpoints.
+    anchors_up = (agent.votes[index] == UP for index in agents.anchor_only_indexes)
+    return AgentView(
+        name=name,
+        fresh=agent.fresh,
+        suspect=agent.suspect and agent.fresh,
+        seen_mono=agent.report.seen_mono if agent.report else None,
+        report=agent.report,
+        healthy=agent.votes.count(UP) - sum(anchors_up) if agent.fresh else 0,
+        skew_s=agent.skew_s,
+        sentence=describe_agent(name, agent),
+        votes=agents.votes_of(agent) if agent.fresh else b"",
+        is_disregarded=agent.is_isolated or abs(agent.skew_s or 0.0) > SKEW_S_MAX,
+    )
+
+
+def describe_agent(name: str, agent: AgentState) -> str:
+    """Describe an agent's state, including why it has no vote or is suspect."""
+    skew = agent.skew_s
+    if skew is not None and abs(skew) > SKEW_S_MAX:
+        return (
+            f"{name} is ignored, because its clock is {abs(skew):.0f} s "
+            f"{'behind' if skew > 0 else 'ahead of'} this host's"
+        )
+    if agent.report is None:
+        return f"{name} has not reported yet"
+    if agent.is_isolated:
+        return f"{name} cannot reach any anchor, so its results are ignored"
+    if not agent.fresh:
+        return _why_not_fresh(name, agent.report, agent)
+    if agent.suspect:
+        what = "reports all endpoints down while other agents do not"
+        if not agent.reports_all_down:
+            what = "is the only agent that reports most endpoints down"
+        return (
+            f"{name} {what}: "
+            f"{_most_common_failure(agent.report) or 'its own network may be broken'}"
+        )
+    return f"{name} is reporting"
+
+
+def _most_common_failure(report: Report) -> str:
+    """Return the most common failure reason in a report, or ""."""
+    reasons = [one for index, one in report.reasons.items() if report.votes[index] == DOWN]
+    return "".join(str(one) for one, _ in Counter(reasons).most_common(1))
+
+
+def _why_not_fresh(name: str, report: Report, agent: AgentState) -> str:
+    if report.sent_wall is None or agent.until_mono > report.arrived_mono:
+        return f"{name} is not reporting"
+    # The agent's reports arrive but have already expired, so "not reporting" would be misleading.
+    age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
+    when = (
+        f"already {age_s:.0f} s old on arrival"
+        if age_s > 0
+        else f"dated {-age_s:.0f} s in the future"
+    )
+    return f"{name} is ignored, because its latest report was {when}"

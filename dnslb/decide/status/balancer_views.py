@@ -1,0 +1,253 @@
+"""Builds the view of each evaluated load balancer, and logs health changes and freezes."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from dnslb.api.text import endpoint_name, plural
+from dnslb.decide.event_log_buffer import EventLogBuffer
+from dnslb.decide.health.addresses import BalancerHealth
+from dnslb.decide.health.votes import AgentState, VoteCount
+from dnslb.decide.selection.balancer import Balancer, Evaluation
+from dnslb.decide.selection.inputs import AddressCandidate, best_healthy_priority, by_family
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.status import explanations
+from dnslb.decide.status.agent_views import describe_agent
+from dnslb.decide.status.endpoint_views import EndpointSnapshot
+from dnslb.decide.status.selection_text import SelectionText, describe_exempt_cordons
+from dnslb.decide.status.vote_text import describe_state_change
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.current_time import Now
+from dnslb.model.views.status import Decision, DownAddress, LoadBalancerView, SiteCounts
+from dnslb.model.votes.health import UNKNOWN
+
+_DECISIONS_KEPT_MAX = 20
+"""The number of past decisions that are kept for each load balancer."""
+_HEALTH_CHANGES_LOGGED_MAX = 20
+"""The maximum number of endpoint health changes that one controller pass logs.
+
+The failure of one shared server can change a thousand endpoints at once.
+"""
+
+
+class BalancerPresenter:
+    """The `BalancerListener` that turns evaluations into views and event log entries."""
+
+    def __init__(self, zones: ZoneRegistry, store: StoreClient, log: EventLogBuffer) -> None:
+        self._zones = zones
+        self._store = store
+        self._log = log
+        # The health changes of the current pass, each as a load balancer's name and a message.
+        self._health_changes: list[tuple[str, str]] = []
+
+    def on_agent_changed(self, name: str, agent: AgentState, now: Now) -> None:
+        self._log.log("agent", f"agent {describe_agent(name, agent)}", now)
+
+    def on_evaluation_failed(self, name: str, error: Exception, now: Now) -> None:
+        why = f"{_describe_freeze(type(error))}: {error}"
+        text = f"{name} cannot fail over, because dnslb has stopped updating it: {why}"
+        self._log.count("frozen")
+        self._log.log("frozen", text, now)
+
+    def on_pass_ended(self, has_healthy_changed: bool, now: Now) -> None:
+        changes, self._health_changes = sorted(self._health_changes, key=lambda c: c[0]), []
+        for name, text in changes[:_HEALTH_CHANGES_LOGGED_MAX]:
+            self._log.log("verdict", text, now, lb=name)
+        if (more := len(changes) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
+            self._log.log("verdict", f"{plural(more, 'more endpoint')} changed state", now)
+        if has_healthy_changed:
+            self._log.count("living_changes")
+
+    def frozen_view(
+        self, balancer: Balancer, published: tuple[str, ...] | None, reads_zones: bool
+    ) -> LoadBalancerView:
+        assert balancer.frozen is not None
+        lb, sentence = balancer.lb, _describe_freeze(balancer.frozen)
+        return LoadBalancerView(
+            name=lb.name,
+            zone=balancer.zone,
+            state="unknown",
+            living=0,
+            total=sum(one.endpoints for one in balancer.health.addresses),
+            disputed=(),
+            desired=balancer.desired.addresses,
+            published=published,
+            rule="frozen",
+            sentence=sentence,
+            explanation=sentence,
+            frozen=sentence,
+            history=balancer.view.history if balancer.view else (),
+            ttl=self._ttls(lb.name, reads_zones)[0] or lb.policy.ttl,
+            min_published=lb.min_published_count,
+            draw=tuple,
+        )
+
+    def view(
+        self, balancer: Balancer, result: Evaluation, votes: VoteCount, reads_zones: bool, now: Now
+    ) -> LoadBalancerView:
+        lb, health, desired = balancer.lb, balancer.health, balancer.desired
+        published, candidates = result.inputs.published, result.states.candidates
+        if 0 < lb.policy.enough <= len(balancer.healthy):
+            # Once `enough` addresses are healthy, treat the others as drained, to raise no alert.
+            candidates = [
+                c if c.state == "healthy" else c._replace(state="drained") for c in candidates
+            ]
+        healthy, total, down = _count_endpoints(health, candidates)
+        cordons = describe_exempt_cordons(lb, result.states.exempt_cordons)
+        explanation = _explain(balancer, result, cordons)
+        ttl, owned_ttl, ttl_is_minimum = self._ttls(lb.name, reads_zones)
+        view = LoadBalancerView(
+            name=lb.name,
+            zone=balancer.zone,
+            state=result.overall,
+            living=healthy,
+            total=total,
+            disputed=_disputed_endpoints(health, votes),
+            desired=desired.addresses,
+            published=published,
+            rule=desired.rule,
+            sentence=f"not updated, because {balancer.unserved}"
+            if balancer.unserved
+            else explanation,
+            explanation=explanation,
+            frozen=None,
+            history=_decision_history(balancer, explanation, now),
+            ttl=ttl or lb.policy.ttl,
+            min_published=lb.min_published_count,
+            draw=EndpointSnapshot(balancer, result.states, votes, now).views,
+            families_lost=_families_lost(candidates, desired.addresses, published) if down else (),
+            ignored_cordons=cordons,
+            awaited=desired.awaited if result.is_replacement_overdue else (),
+            unserved=bool(balancer.unserved),
+            ttl_is_minimum=ttl_is_minimum,
+            owned_ttl=owned_ttl,
+            is_new=result.is_new,
+            sources=tuple([source.place for source in lb.sources]),
+            dead=sum([one.endpoints for one in down]),
+            sites=_count_by_site(lb.sites, candidates),
+            deaths=tuple(down),
+            down_since=health.down_since(),
+            failure=_describe_failure(health, down[0].address, votes) if down else "",
+            overridden_up=tuple(
+                (address, override)
+                for address, override in balancer.overrides.active.items()
+                if result.overall == "down" and health.dampers[address].state == "up"
+            ),
+            flapping=_flapping(health, now),
+        )
+        for position, is_whole_address in result.health_changes:
+            endpoint, index = lb.endpoints[position], health.indexes[position]
+            name = (
+                endpoint_name(endpoint.address)
+                if is_whole_address
+                else lb.display_names[endpoint.id]
+            )
+            text = describe_state_change(votes.verdict(index), index, votes.details)
+            self._health_changes.append((lb.name, f"{name}: {text}"))
+        return view
+
+    def _ttls(self, name: str, reads_zones: bool) -> tuple[int | None, int | None, bool]:
+        """Return the TTL in DNS, the one that dnslb owns, and whether the provider raised it."""
+        owned_ttl, was_raised = self._store.owned_ttl(name)
+        ttl = (self._zones.ttl(name) if reads_zones else None) or owned_ttl
+        return ttl, owned_ttl, was_raised and ttl == owned_ttl
+
+
+def _describe_freeze(cause: str | type[Exception]) -> str:
+    if isinstance(cause, str):
+        return cause
+    return f"its evaluation failed, which is a bug in dnslb ({cause.__name__})"
+
+
+def _explain(balancer: Balancer, result: Evaluation, cordons: str) -> str:
+    text = SelectionText(result.inputs, balancer.desired, result.states.unchecked).sentence()
+    if cordons:
+        text += f"; {cordons}"
+    if balancer.awaiting_failback:
+        text += f"; {explanations.describe_pending_failback(sorted(balancer.awaiting_failback))}"
+    return text
+
+
+def _decision_history(balancer: Balancer, explanation: str, now: Now) -> tuple[Decision, ...]:
+    """Return the previous view's history, plus the current decision if it is a different one."""
+    before, desired = balancer.view, balancer.desired
+    if before and (before.desired, before.rule) == (desired.addresses, desired.rule):
+        return before.history
+    decision = Decision(now.wall, desired.addresses, desired.rule, explanation)
+    return (*(before.history if before else ()), decision)[-_DECISIONS_KEPT_MAX:]
+
+
+def _count_endpoints(
+    health: BalancerHealth, candidates: Sequence[AddressCandidate]
+) -> tuple[int, int, list[DownAddress]]:
+    """Return the numbers of healthy and of all endpoints, and the addresses that are down."""
+    healthy, total, down = 0, 0, []
+    for one, c in zip(health.addresses, candidates, strict=True):
+        total += one.endpoints
+        if c.state == "healthy":
+            healthy += one.endpoints
+        elif c.state == "unhealthy":
+            site = health.lb.sites.get(c.address, "")
+            down.append(DownAddress(c.address, site, one.endpoints, c.healthy_mono, c.published))
+    return healthy, total, down
+
+
+def _count_by_site(
+    sites: Mapping[str, str], candidates: Iterable[AddressCandidate]
+) -> Mapping[str, SiteCounts]:
+    """Count a load balancer's addresses per site; ``sites`` maps addresses to their sites."""
+    found: dict[str, SiteCounts] = {}
+    for c in candidates if sites else ():
+        if (site := sites.get(c.address)) is not None:
+            total, healthy, down, published = found.get(site, SiteCounts())
+            healthy, down = healthy + (c.state == "healthy"), down + (c.state == "unhealthy")
+            found[site] = SiteCounts(total + 1, healthy, down, published + c.published)
+    return found
+
+
+def _families_lost(
+    candidates: Sequence[AddressCandidate],
+    desired: Collection[str],
+    published: Collection[str] | None,
+) -> tuple[str, ...]:
+    """Return the address family that is missing from DNS because all its addresses are down.
+
+    The result has at most one entry, and is empty unless the other family is published.
+    """
+    if len({rtype_of(c.address) for c in candidates}) < 2:
+        return ()
+    eligible = [c for c in candidates if not c.is_excluded]
+    if (active := best_healthy_priority(eligible)) == float("inf"):
+        active = min(c.priority for c in eligible)
+    in_dns = {rtype_of(address) for address in (*desired, *(published or ()))}
+    return tuple(
+        "IPv4" if rtype == "A" else "IPv6"
+        for rtype, family in by_family([c for c in eligible if c.priority <= active]).items()
+        if {c.state for c in family} == {"unhealthy"} and in_dns and rtype not in in_dns
+    )
+
+
+def _disputed_endpoints(health: BalancerHealth, votes: VoteCount) -> tuple[str, ...]:
+    """Return the names of the endpoints with both up and down votes but no majority."""
+    if UNKNOWN not in health.states:
+        return ()
+    names = (
+        health.lb.display_names[endpoint.id]
+        for endpoint, index in zip(health.lb.endpoints, health.indexes, strict=True)
+        if votes.states[index] == UNKNOWN and votes.ups[index] and votes.downs[index]
+    )
+    return tuple(dict.fromkeys(names))
+
+
+def _describe_failure(health: BalancerHealth, address: str, votes: VoteCount) -> str:
+    """Name a failed address with the agents' reason, or return "" if they give none."""
+    pairs = zip(health.lb.endpoints, health.indexes, strict=True)
+    reasons = (votes.details.why_down(i) for one, i in pairs if one.address == address)
+    reason = next(filter(None, reasons), None)
+    return "" if reason is None else f"{address.removesuffix('.')}: {reason}"
+
+
+def _flapping(health: BalancerHealth, now: Now) -> tuple[tuple[str, int], ...]:
+    dampers = health.dampers.items()
+    return tuple([(a, n) for a, one in dampers if one.flaps and (n := one.flap_count(now.mono))])
