@@ -50,7 +50,7 @@ class InvalidValue(DnslbError, ValueError):
 def require_between(key: str, value: float, low: float, high: float, unit: str = "") -> None:
     """Raise `InvalidValue` unless the setting ``key`` is within the inclusive range."""
     if not low <= value <= high:
-        shown = f"{value:g}" if isinstance(value, float) else value
+        shown = value if isinstance(value, int) else f"{value:g}"
         raise InvalidValue(
             f"invalid {key} {shown}: must be between {low} and {high} {unit}".strip()
         )

@@ -5,11 +5,9 @@ The socket's file mode determines who may connect (`dnslb.net.listeners.open_uni
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-
-import trio
 
 from dnslb.api.codec import REQUEST_BYTES_MAX
 from dnslb.control.access_policy import AccessPolicy
@@ -25,7 +23,7 @@ from dnslb.control.serializers import (
 from dnslb.control.watch import ForwardToLeader
 from dnslb.net.clock import Clock
 from dnslb.net.http.server import HttpServer
-from dnslb.net.http.server_connection import HttpLimits, HttpStats, OnRefused
+from dnslb.net.http.server_connection import HttpLimits, OnRefused
 from dnslb.ports import Cluster, Operations
 
 LIMITS = HttpLimits(
@@ -40,7 +38,7 @@ LIMITS = HttpLimits(
 )
 
 
-class ControlServer:
+class ControlServer(HttpServer):
     """Serves the control API on the control socket. An instance can be run only once.
 
     `make_remote_server` serves the same `handlers` over the network.
@@ -62,29 +60,7 @@ class ControlServer:
         self.handlers = ControlHandlers(
             operations, cluster, info, clock, elsewhere, round_trip_s, status_of
         )
-        self._server = HttpServer(
-            self.handlers, limits=LIMITS, on_error=on_error, on_refused=on_refused
-        )
-
-    @property
-    def stats(self) -> HttpStats:
-        """The server's live counters, for the metrics endpoint."""
-        return self._server.stats
-
-    async def serve(
-        self,
-        listeners: Sequence[trio.abc.Listener[trio.abc.Stream]],
-        *,
-        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
-    ) -> None:
-        """Serve requests until `shutdown`, then let running requests finish within the grace
-        period.
-        """
-        await self._server.serve(listeners, task_status=task_status)
-
-    def shutdown(self) -> None:
-        """Stop accepting connections. Streaming responses end within a second."""
-        self._server.shutdown()
+        super().__init__(self.handlers, limits=LIMITS, on_error=on_error, on_refused=on_refused)
 
 
 REMOTE_LIMITS = replace(

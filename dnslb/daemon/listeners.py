@@ -76,7 +76,7 @@ class Listeners:
         self._counters = counters
         self._ports: list[trio.SocketListener] = []
         self._socket: UnixListener | None = None
-        self._servers: list[ControlServer | HttpServer] = []
+        self._servers: list[HttpServer] = []
 
     @property
     def port(self) -> int:

@@ -14,13 +14,24 @@ def excerpt(response: str) -> str:
     text = bounded_message(response)
     if _MAY_BE_SECRET.search(text[: 2 * EXCERPT_LENGTH_MAX]):
         return ""
-    return text if len(text) <= EXCERPT_LENGTH_MAX else text[: EXCERPT_LENGTH_MAX - 1] + "…"
+    return truncate(text, EXCERPT_LENGTH_MAX)
 
 
 def bounded_message(text: str) -> str:
     """Return the text as one printable line of at most `MESSAGE_LENGTH_MAX` characters."""
-    line = text[: MESSAGE_LENGTH_MAX * 2]
-    if not line.isprintable():
-        line = "".join(c if c.isprintable() else " " for c in line)
-    line = " ".join(line.split())
-    return line if len(line) <= MESSAGE_LENGTH_MAX else line[: MESSAGE_LENGTH_MAX - 1] + "…"
+    return truncate(single_line(text[: MESSAGE_LENGTH_MAX * 2]), MESSAGE_LENGTH_MAX)
+
+
+def printable(text: str) -> str:
+    """Replace each unprintable character with a space."""
+    return text if text.isprintable() else "".join(c if c.isprintable() else " " for c in text)
+
+
+def single_line(text: str) -> str:
+    """Return the printable words of ``text``, separated by single spaces."""
+    return " ".join(printable(text).split())
+
+
+def truncate(text: str, length_max: int, mark: str = "…") -> str:
+    """Shorten ``text`` to ``length_max`` characters, ending it with ``mark`` if it was longer."""
+    return text if len(text) <= length_max else text[: length_max - len(mark)] + mark

@@ -39,6 +39,7 @@ from dnslb.net.dns.wire import (
     query,
     sign,
 )
+from dnslb.net.listeners import join_address
 
 _SHOWN_MAX = 4
 
@@ -225,9 +226,7 @@ class NameServer(NamedTuple):
     """
 
     def __str__(self) -> str:
-        where = self.address
-        if self.port != 53:
-            where = f"[{where}]:{self.port}" if ":" in where else f"{where}:{self.port}"
+        where = self.address if self.port == 53 else join_address(self.address, self.port)
         return f"{self.name} ({where})" if self.name else where
 
 

@@ -5,7 +5,7 @@ Untrusted text is escaped, and every status symbol is accompanied by a word.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from dnslb.api import messages
@@ -307,6 +307,3 @@ def member_state(member: messages.Member) -> tuple[str, str, str]:
     if is_lagging(member):
         return "warn", "catching up", "warn"
     return "good", "up", "ok"
-
-
-RowOf = Callable[[Any], Sequence[Span]]

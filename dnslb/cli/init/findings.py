@@ -30,6 +30,7 @@ from dnslb.model.balancers.auto_checks import (
     DetectionResult,
     template_endpoint,
 )
+from dnslb.model.sanitize_text import printable
 
 NAMES_SHOWN_MAX = 10
 _TEST = (
@@ -105,17 +106,13 @@ def print_findings(sites: Sequence[SurveyedName]) -> None:
         one.labelled(names) for one, names in _details(sites).items() if one.level == "warning"
     )
     for line in lines:
-        print(_for_terminal(line) if sys.stderr.isatty() else _printable(line), file=sys.stderr)
-
-
-def _printable(text: str) -> str:
-    return "".join(one if one.isprintable() else " " for one in text)
+        print(_for_terminal(line) if sys.stderr.isatty() else printable(line), file=sys.stderr)
 
 
 def _for_terminal(line: str) -> str:
     columns = shutil.get_terminal_size().columns
     text = textwrap.fill(
-        _printable(line),
+        printable(line),
         columns,
         subsequent_indent="  ",
         break_long_words=False,

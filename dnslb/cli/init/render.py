@@ -12,6 +12,7 @@ from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.decide.status.explanations import join_limited
 from dnslb.model.balancers.loadbalancer import Policy
+from dnslb.model.sanitize_text import printable
 from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR
 
 ACCEPTS = "dnslb-accept-writes"
@@ -94,7 +95,7 @@ def other_owner_warning(site: SurveyedName) -> str:
 
 def _comment(text: str) -> Iterator[str]:
     # TOML forbids control characters in comments, and a server's response may contain them.
-    shown = "".join(one if one.isprintable() else " " for one in text)
+    shown = printable(text)
     yield from textwrap.wrap(
         shown, COLUMNS, initial_indent="# ", subsequent_indent="# ", break_long_words=False
     )

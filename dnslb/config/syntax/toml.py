@@ -11,11 +11,10 @@ from functools import cached_property
 from dnslb.config.syntax.errors import (
     KeyPath,
     Problem,
-    cannot_read,
     format_key_path,
     lookalike_hint,
 )
-from dnslb.net.system.file_io_timeouts import decode_text, read_file
+from dnslb.config.syntax.text_file import read_text_file
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
 _ERROR_POSITION = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
@@ -27,17 +26,8 @@ _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
 def read_document(path: str) -> Document | Problem:
     """Read and parse a TOML file, or return the error that prevents it."""
     name = path if path.isprintable() else repr(path)
-    try:
-        content = read_file(path, FILE_BYTES_MAX)
-    except OSError as error:
-        return Problem(name, cannot_read(name, error.strerror or error), is_self_contained=True)
-    if len(content) > FILE_BYTES_MAX:
-        return Problem(name, f"is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
-    try:
-        text = decode_text(content)
-    except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-        return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
+    if isinstance(text := read_text_file(path, name, FILE_BYTES_MAX), Problem):
+        return text
     document = parse_document(name, text)
     if isinstance(document, Problem) and path.endswith((".yaml", ".yml")):
         hint = f"to convert a YAML file of the Go program, run: dnslb config convert {name}"

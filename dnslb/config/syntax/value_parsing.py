@@ -156,12 +156,17 @@ def _from_variable(name: str, environ: Mapping[str, str]) -> str:
     return value
 
 
-def _from_file(path: str) -> str:
+def read_named_file(path: str | Path, bytes_max: int, what: str) -> bytes:
+    """Read a file that a setting names; raise `InvalidValue` about ``what`` if that fails."""
     try:
-        content = read_file(path, SECRET_BYTES_MAX)
+        return read_file(path, bytes_max)
     except (OSError, ValueError) as error:
         why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
-        raise InvalidValue(cannot_read(f"the secret file {path!r}", why)) from None
+        raise InvalidValue(cannot_read(what, why)) from None
+
+
+def _from_file(path: str) -> str:
+    content = read_named_file(path, SECRET_BYTES_MAX, f"the secret file {path!r}")
     if len(content) > SECRET_BYTES_MAX:
         raise InvalidValue(f"secret file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
     try:

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import yaml
 
-from dnslb.config.syntax.errors import Problem, cannot_read, lookalike_hint
-from dnslb.net.system.file_io_timeouts import decode_text, read_file
+from dnslb.config.syntax.errors import Problem, lookalike_hint
+from dnslb.config.syntax.text_file import read_text_file
 
 FILE_BYTES_MAX = 1024 * 1024
 DEPTH_MAX = 20
@@ -76,18 +76,8 @@ class _YamlError(Exception):
 def read_yaml(path: str) -> YamlFile | Problem:
     """Read and parse a YAML file, or return the error that prevents it."""
     name = path if path.isprintable() else repr(path)
-    try:
-        content = read_file(path, FILE_BYTES_MAX)
-    except (OSError, ValueError) as error:
-        why = error.strerror if isinstance(error, OSError) else "invalid file name"
-        return Problem(name, cannot_read(name, why), is_self_contained=True)
-    if len(content) > FILE_BYTES_MAX:
-        return Problem(name, f"is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
-    try:
-        return parse_yaml(name, decode_text(content))
-    except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-        return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
+    text = read_text_file(path, name, FILE_BYTES_MAX)
+    return text if isinstance(text, Problem) else parse_yaml(name, text)
 
 
 def parse_yaml(name: str, text: str) -> YamlFile | Problem:

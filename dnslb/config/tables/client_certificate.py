@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dnslb.config.syntax.errors import cannot_read
+from dnslb.config.syntax.value_parsing import read_named_file
 from dnslb.errors import InvalidValue
 from dnslb.model.checks.http_options import ClientCertificate
-from dnslb.net.system.file_io_timeouts import read_file
 
 PEM_BYTES_MAX = 1_000_000
 
@@ -22,11 +21,7 @@ def read_client_certificate(crt: Path | None, key: Path | None) -> ClientCertifi
             raise InvalidValue("client-key is set without client-crt; set both")
         return None
     for path, label in ((crt, "CERTIFICATE"), (key or crt, "PRIVATE KEY")):
-        try:
-            content = read_file(path, PEM_BYTES_MAX)
-        except (OSError, ValueError) as error:
-            why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
-            raise InvalidValue(cannot_read(repr(str(path)), why)) from error
+        content = read_named_file(path, PEM_BYTES_MAX, repr(str(path)))
         if f"{label}-----".encode() not in content:
             hint = "; set client-key" if key is None and label == "PRIVATE KEY" else ""
             raise InvalidValue(f"{str(path)!r} contains no PEM {label.lower()}{hint}")

@@ -11,14 +11,17 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from dnslb.config.syntax.errors import cannot_read
 from dnslb.config.syntax.flag_types import SensitiveValueError, ValueKind, list_of
-from dnslb.config.syntax.value_parsing import Secret, is_world_readable, read_secret
+from dnslb.config.syntax.value_parsing import (
+    Secret,
+    is_world_readable,
+    read_named_file,
+    read_secret,
+)
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.net.pem_diagnosis import find_damage
-from dnslb.net.system.file_io_timeouts import read_file
 
 CA_BYTES_MAX = 256 * 1024
 _SECRET_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})
@@ -142,11 +145,7 @@ def read_ca(path: Path) -> tuple[SourcedValue, str | None]:
     """
     import ssl  # noqa: PLC0415 - lazy: few need it
 
-    try:
-        content = read_file(path, CA_BYTES_MAX)
-    except (OSError, ValueError) as error:
-        why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
-        raise InvalidValue(cannot_read(repr(str(path)), why)) from error
+    content = read_named_file(path, CA_BYTES_MAX, repr(str(path)))
     if len(content) > CA_BYTES_MAX:
         raise InvalidValue(f"{str(path)!r} is larger than {CA_BYTES_MAX} bytes")
     pem = b"\n".join(_CERTIFICATE.findall(content)).decode("ascii")

@@ -28,6 +28,7 @@ from dnslb.daemon.notify.incidents import Notification
 from dnslb.daemon.observe.logs import mask_secret
 from dnslb.decide.status.explanations import format_time, plural
 from dnslb.errors import ConfigError, InvalidValue
+from dnslb.model.sanitize_text import printable
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import VARIABLES, proxy_for
 from dnslb.net.system.subprocesses import run_command, without_secrets
@@ -108,8 +109,7 @@ def _describe_response(answer: ClientResponse) -> str:
 
     An HTML or XML body is omitted, because its start is only markup.
     """
-    body = answer.body[:_RESPONSE_SHOWN_MAX].decode(errors="replace")
-    body = "".join(c if c.isprintable() else " " for c in body).strip()
+    body = printable(answer.body[:_RESPONSE_SHOWN_MAX].decode(errors="replace")).strip()
     if body and not body.startswith("<"):
         return f'HTTP {answer.status} (body "{body}")'
     return f"HTTP {answer.status} {httpx.codes.get_reason_phrase(answer.status)}".rstrip()

@@ -20,6 +20,7 @@ import trio
 
 from dnslb import __version__
 from dnslb.errors import DnslbError
+from dnslb.model.sanitize_text import single_line
 from dnslb.net.tls import describe_early_disconnect, describe_handshake_error, is_hang_up
 
 CLOSE_S_MAX = 1.0
@@ -435,5 +436,4 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
 
 
 def _one_line(error: Exception) -> str:
-    line = "".join(c if c.isprintable() else " " for c in str(error)[:_LENGTH_MAX])
-    return " ".join(line.split()).rstrip(".") or type(error).__name__
+    return single_line(str(error)[:_LENGTH_MAX]).rstrip(".") or type(error).__name__

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, NoReturn, Protocol
 import msgspec
 
 from dnslb.errors import KubernetesError, KubernetesInvalidResponse
+from dnslb.model.sanitize_text import single_line, truncate
 
 BYTES_MAX = 4 * 1024 * 1024
 """The response size limit. A ConfigMap holds at most 1 MiB, which JSON escapes can double."""
@@ -76,11 +77,7 @@ def error_message(body: bytes) -> str:
 
 def one_line(text: str) -> str:
     """Return ``text`` as one printable line of bounded length that ends with a period."""
-    line = " ".join(
-        "".join(c if c.isprintable() else " " for c in text[: _MESSAGE_CHARS_MAX * 2]).split()
-    )
-    if len(line) > _MESSAGE_CHARS_MAX:
-        line = line[: _MESSAGE_CHARS_MAX - 1] + "…"
+    line = truncate(single_line(text[: _MESSAGE_CHARS_MAX * 2]), _MESSAGE_CHARS_MAX)
     return line if not line or line.endswith((".", "…", "!")) else line + "."
 
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 
 import trio
 
+from dnslb.model.sanitize_text import truncate
 from dnslb.net.clock import monotonic_usec
 
 STATUS_CHARACTERS_MAX = 400
@@ -110,7 +111,9 @@ class SystemdNotifier:
             return False
         lines = [state] if state else []
         if status:
-            lines.append(f"STATUS={_one_line(status)}")
+            lines.append(
+                "STATUS=" + truncate(" ".join(status.split()), STATUS_CHARACTERS_MAX, "...")
+            )
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sock:
                 sock.setblocking(False)
@@ -118,8 +121,3 @@ class SystemdNotifier:
         except OSError:
             return False
         return True
-
-
-def _one_line(text: str) -> str:
-    line = " ".join(text.split())
-    return line if len(line) <= STATUS_CHARACTERS_MAX else line[: STATUS_CHARACTERS_MAX - 3] + "..."

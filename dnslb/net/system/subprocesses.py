@@ -12,6 +12,8 @@ from typing import IO, NamedTuple
 
 import trio
 
+from dnslb.model.sanitize_text import single_line
+
 OUTPUT_SHOWN_MAX = 300
 STDERR_BYTES_MAX = 4096
 STDERR_GRACE_S = 0.1
@@ -151,5 +153,4 @@ async def _wait_ended(process: trio.Process, timeout_s: float, grace_s: float) -
 def _output_tail(output: IO[bytes]) -> str:
     size = output.seek(0, os.SEEK_END)
     output.seek(max(0, size - OUTPUT_SHOWN_MAX))
-    text = output.read(OUTPUT_SHOWN_MAX).decode(errors="replace")
-    return " ".join("".join(c if c.isprintable() else " " for c in text).split())
+    return single_line(output.read(OUTPUT_SHOWN_MAX).decode(errors="replace"))

@@ -20,6 +20,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.model.sanitize_text import single_line
 
 RECORD_MISSING, RECORD_PRESENT = "EF02021", "EF02022"
 _STALE_READ_CODES = frozenset({RECORD_MISSING, RECORD_PRESENT})
@@ -235,10 +236,7 @@ def _matching(pattern: re.Pattern[str], found: object) -> str:
 
 
 def _printable_text(found: object) -> str:
-    if not isinstance(found, str):
-        return ""
-    bounded = found[:TEXT_LENGTH_MAX]
-    return " ".join("".join(c if c.isprintable() else " " for c in bounded).split())
+    return single_line(found[:TEXT_LENGTH_MAX]) if isinstance(found, str) else ""
 
 
 def _retry_after_s(text: str) -> float | None:

@@ -26,6 +26,7 @@ from dnslb.errors import (
 )
 from dnslb.model.names import marker_name
 from dnslb.net.dns.wire import FUDGE_S, Signer, TsigRejected, make_signer
+from dnslb.net.listeners import join_address
 from dnslb.net.system.file_io_timeouts import decode_text, format_path_with_mtime, read_file
 
 ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
@@ -194,8 +195,7 @@ class PrimaryServer:
     key: TsigKey | None
 
     def __str__(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{host}:{self.port}"
+        return join_address(self.host, self.port)
 
     @property
     def key_description(self) -> str:

@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from dnslb.errors import DnslbError, ProviderConflict, ProviderRefusal
+from dnslb.model.sanitize_text import single_line, truncate
 from dnslb.providers.common.redaction import Scrubber
 from dnslb.providers.octodns.http_trace import HttpTrace
 from dnslb.providers.octodns.worker_protocol import Kind, TaskFailure
@@ -229,8 +230,7 @@ class SecretScrubber(Scrubber):
 
 def to_single_line(text: str, length_max: int) -> str:
     """Return ``text`` as one printable line, truncated to ``length_max``. Redact secrets first."""
-    shown = " ".join("".join(c if c.isprintable() else " " for c in text).split())
-    return shown if len(shown) <= length_max else f"{shown[: length_max - 3]}..."
+    return truncate(single_line(text), length_max, "...")
 
 
 def _possible_secrets(value: object, key: str) -> Iterator[str]:

@@ -29,7 +29,7 @@ from dnslb.net.http.messages import HttpError, Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.http.server_connection import HttpLimits, HttpStats, RejectionReason
 from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp
-from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, TlsListener, server_context
+from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, server_context
 from dnslb.net.watchable import wait_first
 from dnslb.ports import Alerts, Deliver, Watched
 from dnslb.sources.log_throttle import RepeatFilter
@@ -319,11 +319,6 @@ class HealthdReceiver:
     def port(self) -> int:
         """The listening port; once open, the port that is actually bound."""
         return bound_port(self._listeners[0]) if self._listeners else self._port
-
-    @property
-    def tls_problem(self) -> TlsError | None:
-        """The error that prevented reloading the certificate files, if any."""
-        return self._tls.problem if self._tls else None
 
     def recheck_if_up(self, monitors: Iterable[Monitor], seen_by: str) -> None:
         """Ask all agents except ``seen_by`` to recheck monitors that ``seen_by`` sees failing."""

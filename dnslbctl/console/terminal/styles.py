@@ -97,9 +97,6 @@ _GREY = {
 """The style of each tone when colours are disabled."""
 
 
-TONES = frozenset(_coloured(DARK))
-
-
 class TextStyler:
     """Styles text for the terminal's capabilities: colour or monochrome, Unicode or ASCII."""
 

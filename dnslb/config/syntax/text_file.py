@@ -1,0 +1,22 @@
+"""Reads a configuration file as text, for the TOML and YAML parsers."""
+
+from __future__ import annotations
+
+from dnslb.config.syntax.errors import Problem, cannot_read
+from dnslb.net.system.file_io_timeouts import decode_text, read_file
+
+
+def read_text_file(path: str, name: str, bytes_max: int) -> str | Problem:
+    """Return the text of a file, or the error that prevents it, which calls the file ``name``."""
+    try:
+        content = read_file(path, bytes_max)
+    except (OSError, ValueError) as error:
+        why = (error.strerror or error) if isinstance(error, OSError) else "invalid file name"
+        return Problem(name, cannot_read(name, why), is_self_contained=True)
+    if len(content) > bytes_max:
+        return Problem(name, f"is larger than {bytes_max // 1024 // 1024} MiB")
+    try:
+        return decode_text(content)
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
