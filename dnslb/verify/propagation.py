@@ -28,6 +28,7 @@ from dnslb.model.dns.records import (
 )
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
+from dnslb.net.concurrency import gather
 from dnslb.net.local_address import is_local_address
 from dnslb.verify.dns_query import (
     NO_TCP,
@@ -248,15 +249,7 @@ class ServerWatch:
     async def _ask_all(self, asked: list[ExpectedRRset]) -> list[Answer]:
         if len(asked) == 1:
             return [await self._ask(asked[0])]
-        answers: dict[RRsetKey, Answer] = {}
-
-        async def ask(expected: ExpectedRRset) -> None:
-            answers[expected.key] = await self._ask(expected)
-
-        async with trio.open_nursery() as nursery:
-            for expected in asked:
-                nursery.start_soon(ask, expected)
-        return [answers[expected.key] for expected in asked]
+        return await gather(asked, self._ask)
 
     async def _ask(self, expected: ExpectedRRset) -> Answer:
         name, rtype = expected.key

@@ -16,6 +16,7 @@ import trio
 from dnslb.errors import ProviderError
 from dnslb.model.dns.records import ExpectedRRset, ServerSerial
 from dnslb.model.names import is_ip_address
+from dnslb.net.concurrency import gather
 from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.wire import CHAOS
 from dnslb.net.local_address import is_local_address
@@ -309,15 +310,7 @@ class ZoneSerialQuerier:
         Raises `NameServersUnknown` if the servers cannot be determined.
         """
         found = await self._finder.find(zone)
-        answers: dict[NameServer, ServerSerial] = {}
-
-        async def ask(server: NameServer) -> None:
-            answers[server] = await self._ask(server, zone)
-
-        async with trio.open_nursery() as nursery:
-            for server in found.servers:
-                nursery.start_soon(ask, server)
-        return tuple(answers[server] for server in found.servers)
+        return tuple(await gather(found.servers, lambda server: self._ask(server, zone)))
 
     async def _ask(self, server: NameServer, zone: str) -> ServerSerial:
         asked = Question(zone, "SOA")

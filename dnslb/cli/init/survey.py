@@ -25,6 +25,7 @@ from dnslb.errors import DnslbError
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import CNAME
 from dnslb.model.names import is_within
+from dnslb.net.concurrency import gather
 
 FIND_S_MAX = 60.0
 SMTP = 25
@@ -164,15 +165,7 @@ async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
             published.setdefault(address, []).append(site.name)
     visitor = WebProber(published)
     await visitor.load_ca_certificates()
-    visited: dict[str, SurveyedName] = {}
-
-    async def visit(site: SurveyedName) -> None:
-        visited[site.name] = await _probe_name(site, visitor)
-
-    async with trio.open_nursery() as nursery:
-        for site in sites:
-            nursery.start_soon(visit, site)
-    return [visited[site.name] for site in sites]
+    return await gather(sites, lambda site: _probe_name(site, visitor))
 
 
 async def _probe_name(site: SurveyedName, visitor: WebProber) -> SurveyedName:

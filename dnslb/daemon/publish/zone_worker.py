@@ -73,11 +73,8 @@ class WriteGate:
     iteration, rather than through a queue.
     """
 
-    def __init__(
-        self, clock: Clock, *, margin_s: float = MARGIN_S, closed: str | None = None
-    ) -> None:
+    def __init__(self, clock: Clock, *, closed: str | None = None) -> None:
         self._clock = clock
-        self._margin_s = margin_s
         self._lease: Lease | None = None
         self._writes_in_flight: dict[trio.CancelScope, WriteScope] = {}
         self._rest = trio.Event()
@@ -142,7 +139,7 @@ class WriteGate:
             )
         if lease.token == self._barred_token:
             return "not sent: the leadership is being handed over"
-        if not lease.is_valid_at(self._clock.now().boot + self._margin_s):
+        if not lease.is_valid_at(self._clock.now().boot + MARGIN_S):
             return (
                 "not sent: this instance's lease (its right to write DNS) could expire before the "
                 "write finishes"
@@ -183,7 +180,7 @@ class WriteGate:
 
     def _lease_end_mono(self, lease: Lease) -> float:
         now = self._clock.now()
-        return now.mono + (lease.good_until_boot - self._margin_s - now.boot)
+        return now.mono + (lease.good_until_boot - MARGIN_S - now.boot)
 
     def block_token(self, token: FencingToken | None) -> None:
         """Block new writes under ``token``, or unblock them if it is None.

@@ -20,7 +20,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.sanitize_text import single_line
+from dnslb.model.sanitize_text import single_line, truncate
 
 RECORD_MISSING, RECORD_PRESENT = "EF02021", "EF02022"
 _STALE_READ_CODES = frozenset({RECORD_MISSING, RECORD_PRESENT})
@@ -84,7 +84,7 @@ class AutoDnsResponse:
         shown = ", ".join(parts)
         if self.text:
             text = self.text
-            cut = text if len(text) <= TEXT_SHOWN_MAX else f"{text[: TEXT_SHOWN_MAX - 3]}..."
+            cut = truncate(text, TEXT_SHOWN_MAX, "...")
             shown += f" ({cut})"
         return f"{shown}, stid {self.stid}" if self.stid else shown
 

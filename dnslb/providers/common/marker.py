@@ -21,6 +21,7 @@ from dnslb.errors import (
 )
 from dnslb.model.election.lease import FencingToken, Takeover, is_earlier_run
 from dnslb.model.names import marker_name, to_name
+from dnslb.model.sanitize_text import truncate
 
 TEXT_BYTES_MAX = 255
 """The maximum length of one string in a TXT record (RFC 1035 3.3)."""
@@ -79,7 +80,7 @@ def parse_marker(text: str) -> FencingToken:
         # Accept only the canonical spelling, so that comparing texts and comparing tokens agree.
         if nonce and format_marker(token) + begin + listed == text:
             return token
-    shown = text if len(text) <= 80 else f"{text[:77]}..."
+    shown = truncate(text, 80, "...")
     raise InvalidValue(
         f"invalid ownership marker {shown!r}; expected 'dnslb owner=ID epoch=N term=N nonce=HEX'"
     )

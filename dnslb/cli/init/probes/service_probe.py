@@ -8,11 +8,8 @@ connects. The first three also work inside TLS, and pass through a proxy to the 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
-
-import trio
 
 from dnslb.cli.init.probes import service_check_presets as catalog
 from dnslb.cli.init.probes.service_check_presets import (
@@ -28,6 +25,7 @@ from dnslb.model.balancers.endpoint_input_parsing import read_url
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
 from dnslb.model.checks.service_protocols import service_named
+from dnslb.net.concurrency import gather
 from dnslb.sources.prober.checks import dns
 from dnslb.sources.prober.checks.diagnosis.service_detection import (
     Sample,
@@ -50,8 +48,6 @@ _HTTP_STATUS = re.compile(rb"HTTP/1\.[01] ([1-5]\d\d)")
 _HTML = re.compile(rb"\s*<(?:!doctype html|html|head|body|title|h1)", re.IGNORECASE)
 _HTTP_PROBE = "HEAD / HTTP/1.0\r\n\r\n"
 """A request that is safe for any server: it has no Host header, which Redis logs as an attack."""
-
-T = TypeVar("T")
 
 
 async def choose_check(
@@ -205,10 +201,10 @@ class _Servers:
         """Return the check for a recognized protocol, given what else the servers reveal."""
         if check is catalog.POSTGRES:
             monitors = self._monitors(CONNECT)
-            if any(await _each(monitors, lambda m: ask_server(m, postgres.is_pooler, TIMEOUT_S))):
+            if any(await gather(monitors, lambda m: ask_server(m, postgres.is_pooler, TIMEOUT_S))):
                 return catalog.POOLED_POSTGRES
             asks = postgres.asks_for_password
-            if False in await _each(monitors, lambda m: ask_server(m, asks, TIMEOUT_S)):
+            if False in await gather(monitors, lambda m: ask_server(m, asks, TIMEOUT_S)):
                 return replace(check, why_slow=catalog.LOGGED)
         elif request.check is catalog.POSTGRES:
             coverage = (
@@ -277,12 +273,12 @@ class _Servers:
 
     async def run(self, check: ServiceCheck) -> list[CheckResult]:
         context = CheckContext(self.trust, (self.name,))
-        return await _each(self._monitors(check), lambda one: check_once(one, context))
+        return await gather(self._monitors(check), lambda one: check_once(one, context))
 
     async def sample(self, request: str, wait_s: float) -> list[Sample]:
         """Send ``request``, and return the first data from each server that is reachable."""
         trust = self.trust if self.is_tls else None
-        samples = await _each(
+        samples = await gather(
             self._monitors(self.adapt(CONNECT)),
             lambda one: sample_response(one, request.encode(), wait_s, trust),
         )
@@ -301,16 +297,3 @@ class _Servers:
             )
             for address in self.addresses
         ]
-
-
-async def _each(monitors: Sequence[Monitor], probe: Callable[[Monitor], Awaitable[T]]) -> list[T]:
-    """Probe all monitors concurrently, and return the results in their order."""
-    results: dict[Monitor, T] = {}
-
-    async def run(monitor: Monitor) -> None:
-        results[monitor] = await probe(monitor)
-
-    async with trio.open_nursery() as nursery:
-        for monitor in monitors:
-            nursery.start_soon(run, monitor)
-    return [results[monitor] for monitor in monitors]

@@ -35,6 +35,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions, Method
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, ProxyVersion
+from dnslb.net.concurrency import gather
 from dnslb.net.http.client import (
     ClientResponse,
     HttpClient,
@@ -129,28 +130,16 @@ class WebProber:
 
     async def _expect_proxy(self, servers: Sequence[Endpoint]) -> bool:
         """Return whether any server responds to a request that has a PROXY protocol header."""
-        results = []
 
-        async def look(monitor: Monitor) -> None:
+        async def look(one: Endpoint) -> bool:
             async with self._limit:
-                results.append(await expects_proxy_protocol(replace(monitor, timeout_s=PORT_S_MAX)))
+                return await expects_proxy_protocol(replace(one.monitor, timeout_s=PORT_S_MAX))
 
-        async with trio.open_nursery() as nursery:
-            for one in detection_checks(servers):
-                nursery.start_soon(look, one.monitor)
-        return any(results)
+        return any(await gather(detection_checks(servers), look))
 
     async def _detect(self, servers: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
         asked = detection_checks(servers)
-        seen: dict[Endpoint, DetectionResult] = {}
-
-        async def look(one: Endpoint) -> None:
-            seen[one] = detection_result(one, await self._check(one))
-
-        async with trio.open_nursery() as nursery:
-            for one in asked:
-                nursery.start_soon(look, one)
-        return tuple(seen[one] for one in asked)
+        return tuple(map(detection_result, asked, await gather(asked, self._check)))
 
     async def _probe_servers(self, servers: Sequence[Endpoint], path: str) -> WebProbeResult:
         found = await self._detect(servers)
