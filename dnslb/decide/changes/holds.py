@@ -14,7 +14,7 @@ it has at most two differences.
     ownership         the RRset is unmanaged, or was edited           the RRset is unchanged
     wildcard          a new name would shadow a wildcard              the name is not created
     configuration     this leader's configuration is not active       only failovers are written
-    stall             the event loop has just stalled                 addresses are added, but stay
+    stall             the event loop has just stalled                 additions only
     withdrawal_limit  too many addresses leave at once                the excess stays
     empty_name        the name would have no address left             the RRset is unchanged
     pause             an operator paused updates                      the name is unchanged
@@ -82,6 +82,11 @@ def ownership(draft: ZoneDraft, different: Differences) -> Differences:
     """Overwrite what someone else wrote only if a setting or an approval allows it.
 
     Without that, the whole RRset stays as it is, including its failed addresses (`safety.md` 3.3).
+
+    - An *unmanaged* RRset needs `adopt-existing` (off by default) or an approval. One that already
+      has the desired addresses was adopted during the comparison, and is ours.
+    - A *drifted* RRset follows `drift`: "restore" (the default) overwrites it, "hold" waits for an
+      approval, and "report" leaves it.
     """
     return [
         d
@@ -168,7 +173,9 @@ def _had_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
 def configuration(draft: ZoneDraft, different: Differences) -> Differences:
     """Hold what only this leader's configuration would change, unless that is the active one.
 
-    The part of a difference that health or an override causes proceeds (`safety.md` 3.5).
+    This applies only in a cluster whose members have different files (`safety.md` 3.5). The part of
+    a difference that health or an override causes proceeds. Adding or removing an endpoint, and
+    changing a priority, a check or the TTL, waits for an approval or for the files to match.
     """
     active = draft.inputs.active_configuration
     parts = [(active.allowed_part(whole), whole) for whole in different]
@@ -182,7 +189,7 @@ def configuration(draft: ZoneDraft, different: Differences) -> Differences:
 
 
 def stall(draft: ZoneDraft, different: Differences) -> Differences:
-    """After a long event loop stall, withdraw nothing until all endpoints are checked again.
+    """Delay withdrawals after a long event loop stall, until all endpoints are checked again.
 
     Additions proceed, as do withdrawals by an override or with an approval (`safety.md` 3.2).
     """
@@ -200,7 +207,9 @@ def withdrawal_limit(draft: ZoneDraft, different: Differences) -> Differences:
     """Keep the addresses in DNS that the guard holds for approval (`safety.md` 4.4).
 
     The rest of the difference proceeds: the additions, and the withdrawals within the limit.
-    `withdrawals.py` says which addresses count, and `WithdrawalGuard` which ones fit.
+    `withdrawals.py` says which addresses count, and `WithdrawalGuard` which ones fit. By default,
+    a load balancer has no limit of its own, and the global one is 50% per minute, which applies
+    only if at least ten addresses are published. A held address stays held in later windows.
     """
     excess = draft.over_limit
     return [d._replace(kept=excess[d.key]) if d.key in excess else d for d in different]

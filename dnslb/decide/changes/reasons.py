@@ -60,7 +60,7 @@ class WildcardHold(NamedTuple):
 
 
 class ConfigurationHold(NamedTuple):
-    """Only the leader's configuration, which is not the active one, causes these changes."""
+    """A change results only from the leader's configuration, which is not the active one."""
 
     name: str
     withdrawn: Sequence[str]

@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_state import Member
 
-LOST_S_MAX = 600.0
+REPUBLISH_S_MAX = 600.0
 """An address that was withdrawn at most this many seconds before all addresses of its load balancer
 were down counts as part of that total outage.
 """
-RETURN_S = 10.0
+RECOVERY_GRACE_S = 10.0
 """The grace period, in addition to `up-after`, for other addresses to recover after a total outage.
 
 It starts when the first address recovers.
@@ -37,7 +37,7 @@ class FailedAddresses:
     down_since: float | None = None
     """The time at which all addresses were found to be down, or None.
 
-    It is cleared when the grace period after the first recovery ends; see `RETURN_S`.
+    It is cleared when the grace period after the first recovery ends; see `RECOVERY_GRACE_S`.
     """
 
 
@@ -140,11 +140,11 @@ class OutageTracker:
         """Return, for the state store, the seconds since each address was withdrawn as unhealthy.
 
         The result also has the age of each load balancer's total outage. Entries older than
-        `LOST_S_MAX` are dropped.
+        `REPUBLISH_S_MAX` are dropped.
         """
         mono = now.mono
-        if self._oldest_mono < mono - LOST_S_MAX:
-            self._drop_older(mono - LOST_S_MAX)
+        if self._oldest_mono < mono - REPUBLISH_S_MAX:
+            self._drop_older(mono - REPUBLISH_S_MAX)
         memory: dict[Member, float] = {}
         # Keep this loop cheap: it runs for every commit, with up to ten thousand entries.
         for lb, failed in self._failed_addresses.items():

@@ -189,10 +189,10 @@ class WithdrawalGuard:
     and approved changes are never limited.
 
     The shares are of the addresses that were published when the window opened, and are rounded up.
-    The global limit applies only from `total_from` published addresses. Withdrawals are admitted
-    one address at a time: first those of load balancers that keep a healthy endpoint, then in the
-    order of names, and within an RRset in the string order of the addresses. A withdrawn address
-    stops counting when it is published again.
+    The global limit applies only from `total_from` published addresses, and also counts those
+    published later. Withdrawals are admitted one address at a time: first those of load balancers
+    that keep a healthy endpoint, then in the order of names, and within an RRset in the string
+    order of the addresses. A withdrawn address stops counting when it is published again.
 
     A withdrawal beyond the limit is *held* in a `HoldEpisode`. It stays held until an operator
     approves it, or the address recovers or leaves DNS; a new window does not release it.

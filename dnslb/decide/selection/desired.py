@@ -19,7 +19,7 @@ import math
 from collections.abc import Callable, Sequence
 from typing import Literal
 
-from dnslb.decide.guard.total_outages import LOST_S_MAX, RETURN_S
+from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S, REPUBLISH_S_MAX
 from dnslb.decide.selection.inputs import AddressCandidate, SelectionInput, required_minimums
 from dnslb.decide.selection.result import DesiredAddresses, Rule, Why
 from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, rtype_of
@@ -161,12 +161,12 @@ def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
 def republish_withdrawn(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
     """If the records are kept, publish again the addresses that failed shortly before the rest.
 
-    They must have been withdrawn as unhealthy at most `LOST_S_MAX` before the total outage,
+    They must have been withdrawn as unhealthy at most `REPUBLISH_S_MAX` before the total outage,
     and not be drained or forced down (`safety.md` 4.9). Priorities are not mixed; see
     `_priorities_to_republish`.
     """
     eligible = [c for c in lb.candidates if not c.is_excluded]
-    recent = {a for a, age_s in lb.history.withdrawn_s.items() if age_s <= LOST_S_MAX}
+    recent = {a for a, age_s in lb.history.withdrawn_s.items() if age_s <= REPUBLISH_S_MAX}
     withdrawn = [c for c in eligible if c.address in recent and not c.published]
     if desired.rule != "keep" or not withdrawn:
         return desired
@@ -185,11 +185,11 @@ def _priorities_to_republish(
 ) -> set[int]:
     """Return the priorities to have in DNS during a total outage: normally those ``in_dns``.
 
-    If a better priority was withdrawn within `up-after` + `RETURN_S` before the outage, the
+    If a better priority was withdrawn within `up-after` + `RECOVERY_GRACE_S` before the outage, the
     failover achieved nothing, and that priority replaces the standby. If no priority is in DNS,
     the best of those ``withdrawn`` is used.
     """
-    just_before_s = lb.policy.up_after_s + RETURN_S
+    just_before_s = lb.policy.up_after_s + RECOVERY_GRACE_S
     latest = [c.priority for c in withdrawn if lb.history.withdrawn_s[c.address] <= just_before_s]
     if min(latest, default=math.inf) < min(in_dns, default=math.inf):
         return {min(latest)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
-from dnslb.decide.guard.total_outages import RETURN_S, OutageTracker
+from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S, OutageTracker
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth
 from dnslb.decide.health.removed_addresses import RemovedAddresses
 from dnslb.decide.health.votes import VoteCount
@@ -56,7 +56,7 @@ class OutageRecovery:
         if failures is not None and failures.down_since is not None:
             if self._until_mono is None:
                 self.recovering = frozenset(in_use)
-                self._until_mono = now_mono + lb.policy.up_after_s + RETURN_S
+                self._until_mono = now_mono + lb.policy.up_after_s + RECOVERY_GRACE_S
             if now_mono < self._until_mono and not 0 < lb.policy.enough <= len(healthy):
                 return self._until_mono
             outages.end_total_outage(lb.name)

@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple
 
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.record_diff import matches_our_write
-from dnslb.decide.guard.total_outages import RETURN_S
+from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.overrides import find_override, find_pause
 from dnslb.decide.state.store_client import StoreClient
@@ -239,7 +239,7 @@ class FailoverWatchdog:
         ready_mono = max(healthy_mono, min(ends))
         outage = self._store.decisions.guard.outages.failures_of(lb.name)
         if outage is not None and outage.down_since is not None:
-            ready_mono += lb.policy.up_after_s + RETURN_S
+            ready_mono += lb.policy.up_after_s + RECOVERY_GRACE_S
         zone = self._zone_of(lb)
         return ready_mono if zone is None else max(ready_mono, zone.read_after_mono)
 

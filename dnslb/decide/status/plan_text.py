@@ -111,7 +111,7 @@ def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Seq
 def _name_part_of_change(
     part: Sequence[str], added: Sequence[str], withdrawn: Sequence[str]
 ) -> str:
-    """Return a subject and verb for some addresses of a change, e.g. ``192.0.2.1 is``.
+    """Return the start of a clause about some addresses of a change, e.g. ``192.0.2.1 is``.
 
     The change's description already lists its addresses, so a pronoun stands for all of them.
     """

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from dnslb.api.text import is_or_are, join_limited
-from dnslb.decide.guard.total_outages import RETURN_S
+from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.cordons import CordonExemption
 from dnslb.decide.selection.first_publication import PRIMARY_WAIT_S
@@ -85,8 +85,8 @@ class SelectionText:
                 return "; ".join([self._counts(), *clauses])
             case Why.RECOVERY_GRACE:
                 return (
-                    f"{_stay_in_dns(subjects)} for up to {policy.up_after_s + RETURN_S:g} s after "
-                    "a total outage, to spread the load"
+                    f"{_stay_in_dns(subjects)} for up to {policy.up_after_s + RECOVERY_GRACE_S:g} "
+                    "s after a total outage, to spread the load"
                 )
             case Why.MIN_PUBLISHED:
                 setting = f"min-published = {policy.min_published_text}"

@@ -1,0 +1,28 @@
+"""The planner's rules and the documents that list them agree on names and order."""
+
+from __future__ import annotations
+
+import re
+
+from dnslb.decide.changes import holds
+from tests.tidy import ROOT
+
+RULES = [
+    rule.__name__ for rule in (*holds.BEFORE_COMPARISON, *holds.BEFORE_GUARD, *holds.AFTER_GUARD)
+]
+SAFETY = (ROOT / "docs/internals/safety.md").read_text()
+
+
+def test_table_of_obstacles_names_exactly_the_planners_rules() -> None:
+    table = SAFETY.partition("| obstacle | rule |")[2].partition("\n\n")[0]
+    rule_column = " ".join(row.split("|")[2] for row in table.splitlines()[1:])
+    assert set(re.findall(r"`(\w+)`", rule_column)) == set(RULES)
+
+
+def test_safety_rules_give_the_order_in_which_the_rules_apply() -> None:
+    order = SAFETY.partition("changes/holds.py`")[2].partition("\n\n")[0]
+    assert re.findall(r"`(\w+)`", order) == RULES
+
+
+def test_module_summary_lists_the_rules_in_order() -> None:
+    assert re.findall(r"^    (\w+)  ", holds.__doc__ or "", re.MULTILINE) == ["rule", *RULES]
