@@ -73,7 +73,7 @@ def broken_contracts(directories: Iterable[Path]) -> dict[str, set[str]]:
 
 
 def house(directory: Path, files: dict[str, str]) -> Path:
-    """A copy of the contracts over packages that hold only these files."""
+    """Create a tree with a copy of the contracts, and packages that hold only these files."""
     directory.mkdir()
     (directory / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text())
     rooms = [
@@ -133,7 +133,7 @@ LIBERTIES = {
 
 
 def test_forbidden_imports_break_their_contract_and_allowed_ones_do_not(tmp_path: Path) -> None:
-    """A house has one breach of each contract, so that a few houses do for all."""
+    """Each tree violates each contract once, so that a few trees cover all cases."""
     files: dict[str, dict[str, str]] = {"liberties": LIBERTIES}
     expected: dict[str, set[str]] = {"liberties": set()}
     count = Counter[str]()
@@ -302,7 +302,7 @@ def test_over_the_network_ssl_is_loaded_for_certificates_only(tmp_path: Path) ->
 def test_only_an_open_console_loads_textual(
     tmp_path: Path, words: tuple[str, ...], exit_code: int
 ) -> None:
-    """Without a verb, too, where there is no terminal."""
+    """Without a terminal, running dnslbctl without a command does not load it either."""
     where = ("--socket", str(tmp_path / "no.sock"))
     loaded = modules_loaded_by("-m", "dnslbctl", *where, *words, exit_code=exit_code)
     heavy = {"textual", "rich", "asyncio"}
@@ -370,7 +370,7 @@ def offences(source: Source) -> Iterator[str]:
 
 
 def test_every_file_is_tidy() -> None:
-    """All rules in one test: to parse the files takes longer than to judge them."""
+    """One test applies all rules, because parsing the files takes longer than checking them."""
     assert_none(offence for source in tidy.sources() for offence in offences(source))
 
 

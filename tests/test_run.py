@@ -26,7 +26,9 @@ esac
 
 
 class Machine:
-    """One on which a person is root, and whose packages can be looked at, but not touched."""
+    """A fake machine on which the user is root, and whose packages can be listed but not
+    changed.
+    """
 
     def __init__(self, directory: Path) -> None:
         self.calls = directory / "calls"

@@ -60,7 +60,7 @@ def run_pytest(
 
 
 def test_skip_fails_the_run_when_require_real_is_set(tests: Path) -> None:
-    """And allowances that nobody needs are named."""
+    """Unused allowances are also reported."""
     (tests / "test_some.py").write_text(SKIPPING)
     (tests / "test_whole.py").write_text(SKIPPED_WHOLE)
     allowed = "tests/test_some.py::test_runs  # once was hard\n*::test_gone  # gone since\n"

@@ -30,7 +30,7 @@ from tests.sources.prober.endpoints import answering, serving
 
 
 class Endpoint:
-    """Something that listens on loopback until it is told to stop."""
+    """A listener on loopback that the test can stop."""
 
     def __init__(self, listener: trio.SocketListener) -> None:
         self._listener = listener
@@ -92,7 +92,7 @@ class Stage:
         await trio.lowlevel.checkpoint()
 
     async def wait_votes(self, *votes: int) -> Report:
-        """The first report from now on with these votes."""
+        """Wait for the next report with these votes, and return it."""
         while not self.reports or self.reports[-1].votes != bytes(votes):
             await self._told.wait()
         return self.reports[-1]
@@ -117,7 +117,7 @@ async def endpoint() -> AsyncIterator[Endpoint]:
 
 
 async def test_agent_results_reach_receiver(stage: Stage, nursery: trio.Nursery) -> None:
-    """Rich form: the interval of the configuration is held, IPv6 included, a death and a return."""
+    """In the rich format: the configured interval is used, IPv6 works, and changes are reported."""
     receiver = stage.receiver()
     await receiver.open()
     with trio.fail_after(PATIENCE_S):
@@ -174,7 +174,7 @@ async def test_what_another_agent_sees_fail_is_checked_at_once(
 async def test_endpoint_restored_by_operator_is_rechecked_immediately(
     stage: Stage, nursery: trio.Nursery
 ) -> None:
-    """Also if the agent believes that it is dead."""
+    """The recheck also happens if the agent currently considers the endpoint down."""
     status = b"503 Starting"
 
     async def serve(stream: trio.abc.Stream) -> None:

@@ -53,7 +53,7 @@ async def test_failed_post_is_retried_with_latest_results(
 async def test_rejected_posts_are_retried_with_backoff(
     start: Start, autojump_clock: MockClock
 ) -> None:
-    """Fetching works all the time, so only a post that was taken ends the back-off."""
+    """Fetching succeeds throughout, so only an accepted post ends the backoff."""
     upstream = ScriptedUpstream("a", ONE)
     upstream.failing_posts = "answers 400"
     tried: list[float] = []
@@ -117,7 +117,7 @@ async def test_retries_back_off_while_all_upstreams_are_unreachable(
 async def test_report_format_follows_current_upstream(
     start: Start, autojump_clock: MockClock
 ) -> None:
-    """One that speaks the rich form fails, and the next one is a Go healthd."""
+    """An upstream that supports the rich format fails, and the next one is a Go healthd."""
     first = ScriptedUpstream("a", ONE, SIX, rich=True)
     second = ScriptedUpstream("b", ONE)
     stage = await start(first, second)

@@ -26,7 +26,7 @@ A, B, C = "10.1.0.1", "10.1.0.2", "10.1.0.3"
 
 
 class Replicas:
-    """What stands behind one name: an upstream at each address, made when it is linked."""
+    """The upstreams behind one name, each created when the agent first connects to its address."""
 
     def __init__(self, *addresses: str) -> None:
         self.resolver = ScriptedResolver(*addresses)

@@ -79,7 +79,7 @@ def test_last_repeated_flag_wins_but_upstreams_accumulate() -> None:
     ],
 )
 def test_the_log_flags_of_healthagent_change_nothing(flags: str) -> None:
-    """As in its README and its Dockerfile, before the others."""
+    """They come before the other flags, as in its README and its Dockerfile."""
     assert read_all(*flags.split(), *FILES, *UPSTREAM) == read()
     assert read(*flags.split()) == read()
 
@@ -93,7 +93,7 @@ def test_empty_flag_value_is_treated_as_unset() -> None:
 
 
 def test_invalid_flag_does_not_stop_parsing_of_other_flags() -> None:
-    """What each one is told stands in tests/cli/approved/agent.txt."""
+    """The error messages are in tests/cli/approved/agent.txt."""
     findings = ProblemCollector()
     options = read_options(["-interval", "x", "-colour=red", "-key", "k"], "host-1", findings)
     assert [problem.place for problem in findings.problems] == ["command line", "--interval"]

@@ -100,7 +100,9 @@ async def test_agent_name_that_does_not_match_certificate_is_reported(
 
 
 def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
-    """A blocking server, as OpenSSL and Go behave: it tells why it refuses a certificate."""
+    """Run a blocking server that sends its reason for rejecting a certificate, as OpenSSL and Go
+    do.
+    """
     connection, _ = sock.accept()
     with connection, connection.dup() as unwrapped:
         with pytest.raises(ssl.SSLError):

@@ -32,7 +32,7 @@ HOUR_S = 3600.0
 REFUSED = CheckResult(False, decode_reason("connection refused"))
 BROKEN = CheckResult(False, decode_reason("status 503"))
 Times = Callable[[random.Random], Iterator[tuple[float, float]]]
-"""For how long a server lives and is away, again and again."""
+"""The alternating durations for which a server is up and down."""
 
 
 def always(lives_s: float, away_s: float) -> Times:
@@ -40,7 +40,7 @@ def always(lives_s: float, away_s: float) -> Times:
 
 
 def at_random(lives_s: float, away_s: float) -> Times:
-    """On average; any instant is as likely as another."""
+    """Return random durations with these means; a change is equally likely at any instant."""
 
     def times(luck: random.Random) -> Iterator[tuple[float, float]]:
         while True:
@@ -50,8 +50,7 @@ def at_random(lives_s: float, away_s: float) -> Times:
 
 
 def backing_off(lives_s: float) -> Times:
-    """As Kubernetes restarts a container that ends soon: after 10 s, then twice as long each time,
-    up to 300 s."""
+    """Return the times of a Kubernetes crash loop: 10 s, doubling up to 300 s."""
     return lambda _: iter(
         [(lives_s, min(10.0 * 2**number, 300.0)) for number in range(round(HOUR_S / 10))]
     )
@@ -75,13 +74,13 @@ PATTERNS: dict[str, Times] = {
 
 
 def default_policy() -> Policy:
-    """Of a configuration that does not set `up-after`. 0.2.0 has no such field."""
+    """Return the policy of a configuration without `up-after`, which 0.2.0 does not have."""
     is_known = "returns_at_once" in {one.name for one in fields(Policy)}
     return replace(Policy(), returns_at_once=True) if is_known else Policy()
 
 
 def changes(times: Times, policy: Policy | None = None) -> int:
-    """How often an address enters or leaves DNS in an hour. It has been there for long."""
+    """Count how often a long-published address enters or leaves DNS in an hour."""
     policy, luck = policy or default_policy(), random.Random(1)
     monitor = Monitor("http", "192.0.2.1", 80)
     schedule, damper = Schedule(10), FlapDamper()
@@ -112,7 +111,7 @@ def changes(times: Times, policy: Policy | None = None) -> int:
 
 
 def _turns(times: Iterator[tuple[float, float]], at: float) -> Iterator[tuple[float, bool]]:
-    """When the server dies or returns, and whether it lives then."""
+    """Return when the server fails or recovers, and whether it is up afterwards."""
     for lives_s, away_s in times:
         yield at, False
         yield at + away_s, True

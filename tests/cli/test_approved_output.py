@@ -41,7 +41,7 @@ FILES = {
 
 @pytest.fixture(autouse=True)
 def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A folder with a few configurations, on a machine whose variables say nothing."""
+    """A directory with a few configurations, and an environment without dnslb's variables."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(socket, "gethostname", lambda: "host-1")
     for name, text in FILES.items():
@@ -74,7 +74,7 @@ def test_command_output_matches_the_approved_file(
 
 
 def answer(line: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> str:
-    """``line``: as in a shell, with variables before it."""
+    """Run ``line`` as a shell would, including leading variable assignments."""
     words = shlex.split(line)
     with monkeypatch.context() as patch:
         while words[0] != "dnslb":
@@ -90,6 +90,6 @@ def answer(line: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.Mo
 
 
 def _settled(text: str) -> Iterator[str]:
-    """Without the date of today."""
+    """Remove today's date from the output."""
     for line in text.splitlines():
         yield re.sub(r"\b20\d\d-\d\d-\d\d(T[\d:.]+Z)?\b", "DATE", line).rstrip()

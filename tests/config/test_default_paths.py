@@ -13,7 +13,7 @@ from dnslb.config.load import default_control_socket, default_state_dir
 
 @pytest.fixture(autouse=True)
 def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A machine of which nothing is there yet; `access` as for somebody who is not root."""
+    """A fresh machine, on which `access` behaves as for a non-root user."""
     monkeypatch.setattr(load, "SYSTEM_SOCKETS", tmp_path / "run" / "dnslb")
     monkeypatch.setattr(load, "SYSTEM_STATE", tmp_path / "lib" / "dnslb")
 

@@ -22,7 +22,9 @@ DIRECTORY = Path(tempfile.gettempdir())
 
 
 def check(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> Config | None:
-    """Loads; sees that a `Config` can be used and that sentences are such."""
+    """Load a configuration, and check that a `Config` is usable or that the errors are
+    well-formed.
+    """
     config: Config | None = None
     try:
         config = load_config(argv, environ or {})

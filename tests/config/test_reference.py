@@ -23,7 +23,7 @@ REFERENCE = ROOT / "docs" / "reference" / "configuration.md"
 
 
 def rendered(text: str) -> str:
-    """``text`` with what stands between its marks rendered anew."""
+    """Return ``text`` with the part between its markers regenerated."""
     for mark, table in (("flags", flag_tables()), ("load balancer", loadbalancer_table())):
         between = re.compile(rf"(<!-- {mark}\b.*?-->\n).*?(<!-- end of {mark} -->)", re.DOTALL)
         (found,) = between.finditer(text)
@@ -63,7 +63,7 @@ def test_the_help_splits_no_flag_and_calls_no_requirement_a_default() -> None:
 
 
 def test_all_publicly_promised_flags_exist() -> None:
-    """Names that users and scripts rely on; more may stand beside them."""
+    """Users and scripts rely on these names. Further flags are allowed."""
     contract = """
         election instance-id lb agent provider owner-id etcd etcd-api etcd-interval-monitoring
         etcd-ca etcd-crt etcd-key etcd-user etcd-password zone-sync-interval-upload

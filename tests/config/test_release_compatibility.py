@@ -182,7 +182,7 @@ failback = "manual"
 def test_digests_match_those_of_earlier_releases(
     loader: Loader, text: str, digest: str, prints: str
 ) -> None:
-    """Else a cluster that is upgraded member by member would hold changes for an approval."""
+    """Otherwise a rolling upgrade of a cluster would hold changes for approval."""
     raft = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
     config = loader.load(text, raft)
     (lb,) = config.loadbalancers
@@ -213,7 +213,7 @@ def test_digests_match_those_of_earlier_releases(
 def test_write_destination_matches_release_0_2_0(
     loader: Loader, tmp_path: Path, provider: str, place: str
 ) -> None:
-    """Else all records would be a first contact after the upgrade."""
+    """Otherwise all records would be unmanaged after the upgrade."""
     key = tmp_path / "key"
     key.write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
     key.chmod(0o600)

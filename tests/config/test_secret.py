@@ -90,7 +90,7 @@ def test_invalid_variable_name_is_not_shown_in_the_error() -> None:
 
 
 def test_renew_rereads_the_secret_file(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """By all who have the secret; what cannot be read changes nothing."""
+    """All holders of the secret see the new value. An unreadable file changes nothing."""
     path = tmp_path / "pw"
     path.write_text("the first one")
     secret = read_secret(f"file:{path}", {})

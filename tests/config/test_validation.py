@@ -337,7 +337,7 @@ def test_etcd_password_over_plain_http_gives_a_warning(loader: Loader) -> None:
 def test_relative_paths_give_one_warning_with_their_absolute_paths(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Cron starts elsewhere: its state would be new and empty, and nobody would notice."""
+    """Cron uses another working directory, so the state would silently be new and empty."""
     here = loader.directory / "elsewhere"
     here.mkdir()
     monkeypatch.chdir(here)

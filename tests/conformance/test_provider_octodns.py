@@ -116,7 +116,7 @@ class TestOctodnsCnamesWithYaml(CnameSuite):
 
 
 class TestOctodnsProviderWithBind:
-    """What an answer or a write of the class itself can spoil."""
+    """The tests that depend on the class's own reads and writes."""
 
     test_broken_zone_is_an_error = ProviderSuite.test_broken_zone_is_an_error_and_not_empty
     test_concurrent_edit_is_a_conflict = (

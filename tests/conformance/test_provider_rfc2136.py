@@ -93,7 +93,7 @@ class BindSuite(ProviderSuite):
 
 
 class TestRfc2136Provider(BindSuite, FenceSuite):
-    """With the marker, as is usual."""
+    """The provider with an ownership marker, which is the default."""
 
 
 class TestRfc2136Cnames(CnameSuite):

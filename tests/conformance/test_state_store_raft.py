@@ -22,7 +22,7 @@ NAME, OTHER = "a", "b"
 
 
 class RaftBench:
-    """``other``: a second voter, once something had to be broken: without it nobody can lead."""
+    """A Raft store. ``other`` is a second voter, added so that stopping it loses the quorum."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory

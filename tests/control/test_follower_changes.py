@@ -32,8 +32,10 @@ HELD, PENDING = change("h1", state="held"), change("p1", state="pending")
 
 
 class Leader:
-    """Answers with ``changes``, after ``delay_s``, unless it is gone. ``answers`` None: a release
-    that does not know what people get."""
+    """A leader that returns ``changes`` after ``delay_s``, unless it is unreachable.
+
+    If ``answers`` is None, it is a release that does not report the served records.
+    """
 
     def __init__(self) -> None:
         self.asked: list[tuple[str, Mapping[str, str]]] = []
@@ -178,7 +180,7 @@ async def changes_of(handlers: ControlHandlers) -> list[str]:
 async def test_changes_seen_on_follower_survive_leader_change(
     autojump_clock: Clock, tmp_path: Path, damaged: bool
 ) -> None:
-    """Its journal may lack it: the leader can have written alone."""
+    """The follower's journal may lack a change, because the leader may have written it alone."""
     leader, shown = Leader(), follower()
     leader.changes = [
         change_message(change("done", state="applied", applied_wall=WALL)),

@@ -52,7 +52,7 @@ async def body_of(response: Response) -> bytes:
 async def ask(
     shown: Shown, target: str, body: object = None, *, method: str = "", peer: PeerIdentity = ME
 ) -> tuple[int, Any]:
-    """Status and decoded answer; every answer must be JSON and say who gave it."""
+    """Return the status and decoded body. Every response must be JSON, and name its sender."""
     path, _, query = target.partition("?")
     request = ServerRequest(
         method or ("GET" if body is None else "POST"),
@@ -69,7 +69,7 @@ async def ask(
 
 
 def timed(round_trip_s: RoundTripLookup, clock: Clock) -> ControlHandlers:
-    """Of the instance whose agent is a2."""
+    """Return the round-trip time that the instance with the agent a2 measured."""
     shown, info = Shown(STATUS), replace(INFO, instance_id="a2")
     return ControlHandlers(shown, shown, info, clock, round_trip_s=round_trip_s)
 

@@ -52,7 +52,7 @@ STATUS: Status = picture(
 
 
 def on(kind: str, *places: str) -> list[dict[str, object]]:
-    """``places``: such as ``web 1``."""
+    """Build commands for ``places``, such as ``web 1``."""
     pairs = [place.split() for place in places]
     return [{"kind": kind, "lb": n, "subjects": [f"tcp://192.0.2.{i}:80"]} for n, i in pairs]
 
@@ -124,7 +124,7 @@ def test_drain_preview_mentions_that_the_address_is_a_last_resort() -> None:
 
 
 def test_approve_preview_rejects_endpoint_as_subject() -> None:
-    """That it waits to return is known of names and sites alone."""
+    """Only names and sites can wait for a failback approval."""
     with pytest.raises(InvalidValue, match="the id of a held change, a name or a site"):
         preview(STATUS, *about("approve", "192.0.2.1"))
 

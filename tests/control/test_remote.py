@@ -23,7 +23,7 @@ WATCH = b"GET /v1/watch HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
 class House:
-    """A daemon's two doors: its control socket, and its raft address without TLS."""
+    """A daemon's two listeners: its control socket, and its Raft address without TLS."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

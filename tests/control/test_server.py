@@ -35,7 +35,9 @@ class House:
         )
 
     async def ask(self, data: bytes) -> bytes:
-        """The whole answer to these bytes, until the server hangs up."""
+        """Send these bytes, and return everything received until the server closes the
+        connection.
+        """
         async with await trio.open_unix_socket(self.path) as stream:
             # Refused before it was all sent: the answer is there nevertheless.
             with contextlib.suppress(trio.BrokenResourceError):

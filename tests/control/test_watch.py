@@ -34,7 +34,7 @@ from tests.doubles.operations import ALONE, INFO, NOW, Shown, change, entry, ep,
 
 @dataclass
 class Picture:
-    """What a reader keeps: it knows nothing but the documented rules of the stream."""
+    """A client's state, maintained only by the documented rules of the stream."""
 
     seq: int = 0
     kinds: list[str] = field(default_factory=list)
@@ -322,7 +322,7 @@ async def test_reload_sends_snapshot_and_deltas_resume(
 
 
 class Ageing(Shown):
-    """Shows a member whose contact is another age at each look."""
+    """Shows a member whose last contact has a different age on each request."""
 
     def view(self) -> ClusterView:
         (us,) = ALONE.members

@@ -86,7 +86,7 @@ async def test_a_commit_does_not_wait_for_the_next_step() -> None:
 
 
 class Diary:
-    """When the controller heard what."""
+    """Records when the controller received each event."""
 
     def __init__(self) -> None:
         self.heard: list[tuple[float, Event]] = []

@@ -29,7 +29,7 @@ WITHOUT = replace(ALONE, agents=("m1", "m3"))
 
 
 class Prober:
-    """``turns``: this agent's number, and that of all."""
+    """A fake prober. ``turns`` is this agent's index and the number of agents."""
 
     def __init__(self, *_: object) -> None:
         self.turns: list[tuple[int, int]] = []

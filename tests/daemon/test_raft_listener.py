@@ -55,7 +55,7 @@ def config(tls: TlsPaths | None = None, port: int = 0, *, insecure: bool = False
 
 
 class House:
-    """One member's door, with an echo for what members say."""
+    """One member's Raft listener, which echoes what members send."""
 
     def __init__(self, raft: RaftConfig) -> None:
         self.shown = Shown(picture())
@@ -97,7 +97,7 @@ def door_of(raft: RaftConfig, name: str = "fra-1") -> RaftListener:
 
 
 async def dial(address: str, tls: TlsPaths) -> trio.abc.Stream:
-    """As whoever has this certificate, a member or not."""
+    """Connect with this certificate, whether or not it is a member's."""
     context = client_context(TlsFiles(tls.ca, tls.crt, tls.key))
     stream = trio.SSLStream(await tcp(address), context, server_hostname="127.0.0.1")
     await stream.do_handshake()

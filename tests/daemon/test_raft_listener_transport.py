@@ -27,7 +27,7 @@ from tests.patience import PATIENCE_S
 
 
 class Member(House):
-    """A door with a wire behind it. ``tells``: who it says that it is."""
+    """A listener with a transport behind it. ``tells`` is the identity that it claims."""
 
     def __init__(self, name: str, tls: TlsPaths | None, tells: str = "") -> None:
         super().__init__(config(tls))
@@ -104,7 +104,7 @@ async def test_member_cannot_impersonate_another(pki: Path) -> None:
 async def test_flood_with_another_certificate_does_not_evict_member(
     pki: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """From one address, as behind a NAT: who greets slowly is evicted by its own kind alone."""
+    """Behind a NAT all share one address, but a slow handshake is evicted only by its own kind."""
     # The flood's handshakes may take a slow machine longer than a greeting may take.
     monkeypatch.setattr(transport, "GREETING_S", PATIENCE_S)
     one = Member("fra-1", paths(pki, "fra-1"))

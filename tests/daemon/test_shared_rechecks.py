@@ -61,7 +61,7 @@ def test_a_mass_failure_is_left_to_the_regular_checks() -> None:
 
 
 class Cluster:
-    """Three agents that check the same endpoints, each with turns of its own."""
+    """Three agents that check the same endpoints, each on its own schedule."""
 
     def __init__(self, monitors: MonitorList, luck: random.Random) -> None:
         self.scenes = [Scene(*monitors.monitors) for _ in AGENTS]
@@ -106,8 +106,9 @@ class Cluster:
 
 
 async def deaths(answer: CheckResult | None, luck: random.Random) -> list[float]:
-    """After how many seconds two of three agents agree, for each endpoint that dies, one soon after
-    the other."""
+    """Fail endpoints in quick succession, and return each one's time until two of three agents
+    agree.
+    """
     taken = []
     monitors = MonitorList(tuple(tcp(n) for n in range(1, 41)))
     async with trio.open_nursery() as nursery:
@@ -135,7 +136,7 @@ async def test_refusing_endpoint_is_detected_within_half_a_second(
 async def test_unresponsive_host_is_detected_soon_after_timeout(
     autojump_clock: MockClock,
 ) -> None:
-    """Each agent needs two checks without an answer (`fall`); they overlap."""
+    """Each agent needs two checks that time out (`fall`), and they overlap."""
     taken = await deaths(HANGS, random.Random(2))
     assert statistics.median(taken) <= 1.32, taken
     assert max(taken) <= 1.55

@@ -50,7 +50,7 @@ async def test_reload_during_startup_does_not_signal_ready(
     monkeypatch: pytest.MonkeyPatch,
     autojump_clock: MockClock,
 ) -> None:
-    """READY=1 after it would be taken for the daemon's own."""
+    """A READY=1 after the reload would be mistaken for the end of startup."""
 
     async def reload(*_: object) -> None:
         await trio.lowlevel.checkpoint()

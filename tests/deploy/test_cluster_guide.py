@@ -36,7 +36,7 @@ systemctl enable --now dnslb
 
 
 class Admin:
-    """The machine of who follows the guide, with what it says to be in the folder there."""
+    """The operator's machine, with the files that the guide expects in its directory."""
 
     def __init__(self, hosts: dict[str, Host], ground: BindGround, directory: Path) -> None:
         self._hosts = hosts

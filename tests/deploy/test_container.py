@@ -33,7 +33,7 @@ Instruction = tuple[str, str]
 
 
 def instructions() -> list[list[Instruction]]:
-    """Of each stage, its FROM first; what stands before the first FROM is left out."""
+    """Return each stage's instructions, starting with its FROM; anything before that is omitted."""
     text = re.sub(r"\n\s*#[^\n]*", "", CONTAINERFILE.read_text()).replace("\\\n", " ")
     stages: list[list[Instruction]] = []
     for line in text.splitlines():
@@ -172,7 +172,7 @@ def test_container_guide_runs_a_single_instance(seal: Seal, tmp_path: Path) -> N
 def test_container_guide_runs_a_three_member_cluster(
     seal: Seal, switch: Switch, tmp_path: Path
 ) -> None:
-    """On three hosts, for which ``ssh`` and ``scp`` of this test stand."""
+    """The three hosts are emulated by this test's ``ssh`` and ``scp``."""
     tags = {f"registry.example.org/dnslb:{__version__}"}
     hosts = {f"fra-{n}": Podman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)}
     for number, podman in enumerate(hosts.values(), 1):
@@ -206,7 +206,7 @@ def test_container_guide_runs_a_three_member_cluster(
 
 
 def test_container_runs_under_an_arbitrary_uid(seal: Seal, tmp_path: Path) -> None:
-    """In the directory that the image makes for the group 0."""
+    """It runs in the directory that the image makes writable for group 0."""
     (made,) = [rest for word, rest in instructions()[-1] if word == "RUN"]
     assert "install -d -o 65532 -g 0 -m 0770 /var/lib/dnslb" in made
     place = Place("/var/lib/dnslb", Account("dnslb", 65_532, 0), 0o770)
@@ -226,7 +226,7 @@ def test_container_runs_under_an_arbitrary_uid(seal: Seal, tmp_path: Path) -> No
 
 
 class Buildah:
-    """With storage and base image of its own: no registry is asked for anything but packages."""
+    """Buildah with its own storage and base image, so that only packages are downloaded."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory

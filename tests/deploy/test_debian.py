@@ -54,7 +54,7 @@ class Solo:
         (host.files / "etc/bind/dnslb.key").write_bytes(ground.key_file.read_bytes())
 
     def add(self, package: Path) -> str:
-        """Installs it, and returns what that says."""
+        """Install the package, and return the output."""
         (self.host.files / "root" / package.name).write_bytes(package.read_bytes())
         return self.run(f"cd /root && apt install ./{package.name}")
 

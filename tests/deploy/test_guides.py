@@ -54,12 +54,12 @@ FOLLOWED[KUBERNETES] = FOLLOWED[HELM] | {
 
 @pytest.mark.parametrize("page", FOLLOWED)
 def test_every_guide_section_is_covered_by_a_test(page: str) -> None:
-    """By the tests here and in test_container.py."""
+    """The tests are here and in test_container.py."""
     assert set(headings(page)) == FOLLOWED[page]
 
 
 class Machine(NamedTuple):
-    """The one that a guide begins with: the source, a key, and a cluster somewhere."""
+    """The machine on which a guide starts, with the source, a key and access to a cluster."""
 
     directory: Path
     shell: Shell
@@ -67,7 +67,10 @@ class Machine(NamedTuple):
     ground: BindGround
 
     def follow(self, page: str, heading: str, **instead: str) -> str:
-        """What the commands below the heading print. ``instead``: what the text says to change."""
+        """Run the commands below the heading, and return their output.
+
+        ``instead`` has the replacements that the guide's text describes.
+        """
         scripts = section(page, heading)
         for old, new in instead.items():
             assert any(old in script for script in scripts)
@@ -141,8 +144,7 @@ def hears_agent(pod: Running) -> bool:
 def test_kubernetes_guide_runs_three_members_and_an_agent(
     machine: Machine, seal: Seal, switch: Switch
 ) -> None:
-    """With the changes that the guide names for agents elsewhere. What an agent tells one member
-    the others know."""
+    """The guide's changes for remote agents apply. A report to one member reaches the others."""
     machine.follow(KUBERNETES, FIRST)
     machine.follow(
         KUBERNETES,
@@ -170,7 +172,7 @@ def test_kubernetes_guide_runs_three_members_and_an_agent(
 
 
 def test_kubernetes_guide_recovers_from_a_lost_quorum(machine: Machine, tmp_path: Path) -> None:
-    """Of three members one has its volume still."""
+    """One of the three members still has its volume."""
     kept = tmp_path / "volume"
     (kept / "dnslb-0").mkdir(parents=True)
     store = SqliteStore(kept / "dnslb-0")
@@ -213,7 +215,7 @@ def test_kubernetes_guide_runs_two_replicas_with_a_lease(machine: Machine) -> No
 
 
 def in_order(pods: list[Running]) -> list[Running]:
-    """The leader first, once the other one knows it; none before."""
+    """Return the members with the leader first, once the other one knows it."""
     seen = [pod.status() for pod in pods]
     first = [pod for pod, status in zip(pods, seen, strict=True) if status["role"] == "leader"]
     known = {(status["leader"] or {}).get("id") for status in seen}

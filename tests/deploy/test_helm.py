@@ -38,7 +38,7 @@ VALUES = {
 
 
 def plain(objects: list[Object]) -> list[Object]:
-    """Without what each tool adds of its own: digests, labels, and the defaults of the API."""
+    """Remove what each tool adds: digests, labels, and the API's defaults."""
     text = re.sub(r"dnslb-config-[a-z0-9]{10}\b", "dnslb-config", json.dumps(objects))
     found: list[Object] = json.loads(text)
     for entry in found:
@@ -270,7 +270,7 @@ def test_a_lock_may_have_dots() -> None:
 
 
 def test_extra_args_reach_the_daemon() -> None:
-    """Through the shell that decides who founds."""
+    """They pass through the shell script that decides which pod bootstraps."""
     chart = rendered("--set", "extraArgs={-debug,-owner-id,two words}")
     flags = Pod(one(chart, "StatefulSet"), "dnslb-0").spoken({"dnslb-founder": {"pod": "dnslb-0"}})
     assert flags == ["-raft-bootstrap", "-debug", "-owner-id", "two words"]

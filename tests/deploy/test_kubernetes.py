@@ -43,7 +43,7 @@ def test_example_secrets_are_valid_and_hold_placeholders(kube: Namespace) -> Non
 
 @pytest.mark.parametrize("mode", MODES)
 def test_api_server_accepts_each_manifest_file_on_its_own(kube: Namespace, mode: str) -> None:
-    """But for what is only laid over others."""
+    """Files that are only overlays are excluded."""
     folder = KUBERNETES / mode
     listed = yaml.safe_load((folder / "kustomization.yaml").read_text())
     resources = {name for name in listed["resources"] if name.endswith(".yaml")}
@@ -97,7 +97,7 @@ def test_referenced_port_names_match_the_container_ports(objects: list[Object]) 
 
 
 def test_liveness_probe_matches_that_of_the_go_chart(objects: list[Object]) -> None:
-    """Its only probe. `test_guides.py` asks running pods the same."""
+    """It is that chart's only probe. `test_guides.py` sends it to running pods."""
     assert Pod(workload(objects), "dnslb-0").probe("livenessProbe") == (8080, "/healthz")
 
 
@@ -115,7 +115,7 @@ def test_pods_are_confined_beyond_the_restricted_standard(objects: list[Object])
 
 
 def test_role_grants_only_the_required_permissions() -> None:
-    """What `dnslb.election.kubernetes.client` says that it asks for, and nothing else."""
+    """These are exactly the permissions that `dnslb.election.kubernetes.client` documents."""
     role = one(kustomized("lease"), "Role")
     allowed = {
         (group, resource, name, verb)
@@ -181,7 +181,7 @@ def test_daemon_takes_no_arguments_that_kubectl_exec_would_miss(objects: list[Ob
 def test_pod_bootstraps_only_when_the_founder_configmap_allows_it(
     name: str, founder: dict[str, str] | None, founds: bool
 ) -> None:
-    """Else a member that lost its volume would found a cluster of its own."""
+    """Otherwise a member that lost its volume would bootstrap a second cluster."""
     maps = {} if founder is None else {"dnslb-founder": founder}
     flags = Pod(workload(kustomized("raft")), name).spoken(maps)
     assert flags == ["-raft-bootstrap"] * founds
@@ -189,7 +189,7 @@ def test_pod_bootstraps_only_when_the_founder_configmap_allows_it(
 
 @pytest.mark.parametrize("mode", [*MODES, "autodns"])
 def test_example_configurations_load_in_their_pods(mode: str, tmp_path: Path) -> None:
-    """With the variables of their pods, and files where these look for them."""
+    """They use their pods' variables, with files at the paths that those name."""
     example = KUBERNETES / (f"{mode}.toml" if mode == "autodns" else f"{mode}/dnslb.toml")
     key = 'key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };'
     for name in ("provider/autodns-password", "tls/ca.crt", "tls/dnslb-0.crt", "tls/dnslb-0.key"):

@@ -65,7 +65,7 @@ def queries() -> Iterator[Query]:
 
 
 def known() -> dict[str, set[str]]:
-    """Metric → its labels, of the reference, whose table is that of the program."""
+    """Return each metric's labels from the reference, whose table matches the program's."""
     found: dict[str, set[str]] = {}
     for line in REFERENCE.read_text().splitlines():
         cells = [cell.strip() for cell in line.strip("|").split("|")]
@@ -81,8 +81,9 @@ def known() -> dict[str, set[str]]:
 
 
 def used(expr: str) -> tuple[dict[str, set[str]], set[str]]:
-    """The metrics of an expression with the labels that they are asked for, and the labels by
-    which is grouped or matched."""
+    """Return an expression's metrics with their selector labels, and its grouping and matching
+    labels.
+    """
     expr = re.sub(r',\s*"\w+", "\$1", "\w+", "[^"]*"\)', ")", expr)  # arguments of label_replace
     grouped = {one.strip() for found in _GROUPING.findall(expr) for one in found.split(",")}
     rest = re.sub(r"\[[^\]]*\]", "", _GROUPING.sub(" ", expr))
@@ -97,7 +98,7 @@ def used(expr: str) -> tuple[dict[str, set[str]], set[str]]:
 
 
 def unknown(expr: str) -> set[str]:
-    """What an expression names and nobody has."""
+    """Return the metrics and labels in an expression that do not exist."""
     table, (metrics, grouped) = known(), used(expr)
     wrong = metrics.keys() - table.keys() - OTHERS
     have = set(TARGET_LABELS)
@@ -217,7 +218,7 @@ def test_alert_rules_pass_their_promtool_unit_tests(tmp_path: Path) -> None:
 
 
 def test_promtool_accepts_the_dashboard_queries(tmp_path: Path) -> None:
-    """As recording rules, with values for Grafana's variables."""
+    """They are checked as recording rules, with values for Grafana's variables."""
     exprs = [target["expr"] for panel in panels() for target in panel["targets"]]
     exprs = [re.sub(r"\$(job|lb)\b", "x", one.replace("$__rate_interval", "5m")) for one in exprs]
     recorded = [{"record": f"r:{i}", "expr": expr} for i, expr in enumerate(exprs)]

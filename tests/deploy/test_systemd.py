@@ -90,7 +90,7 @@ def test_systemd_verify_detects_a_broken_drop_in(root: Path, mistake: str) -> No
 
 @pytest.mark.parametrize("unit", UNITS)
 def test_unit_exposure_score_does_not_exceed_the_documented_one(root: Path, unit: str) -> None:
-    """At most what the documentation says; a later systemd may count otherwise, but not much."""
+    """A later systemd may score differently, but not by much."""
     code, text = analyze(root, "security", "--offline=true", "--threshold=20", unit)
     found = re.search(rf"exposure level for {unit}: ([\d.]+) OK", text)
     assert found, text
@@ -138,7 +138,7 @@ def test_every_drop_in_names_flags_and_credentials_that_exist() -> None:
 
 
 def write_certificates(host: Host, directory: Path) -> None:
-    """For the receiver and for the agent."""
+    """Write the certificates of the receiver and of the agent."""
     authority = Authority(directory)
     for stem, files in {
         "etc/dnslb/secrets/healthd": authority.issue("127.0.0.1", name="healthd"),

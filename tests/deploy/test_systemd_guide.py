@@ -63,7 +63,7 @@ def succeeds(host: Host, script: str) -> bool:
 
 
 class Guided:
-    """The hosts of the guide, and the machine of who follows it."""
+    """The guide's hosts, and the operator's machine."""
 
     def __init__(self, boot: Boot, network: Switch, ground: BindGround, directory: Path) -> None:
         self.hosts, self._port = boot(MEMBERS), ground.named.port
@@ -102,7 +102,7 @@ class Guided:
             host.run(script)
 
     def has_members(self) -> bool:
-        """As the page about upgrades says to look."""
+        """Check the members as the upgrade guide describes."""
         return are_voters(MEMBERS, self.hosts["fra-1"].run("dnslbctl members || true"))
 
 
@@ -139,7 +139,7 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
 
 
 def restore_a_snapshot(host: Host, members: list[Host]) -> None:
-    """As after the loss of all members, on the only machine that is there again."""
+    """Restore a snapshot on one machine, as after the loss of all members."""
     (save,) = (script for script in section(UPGRADE, "Back up") if "snapshot" in script)
     (restore,) = section(RECOVERY, "All members are lost")
     wait(partial(succeeds, host, "dnslbctl drain 10.0.0.81 --reason disk"))

@@ -41,7 +41,7 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
             assert in_time, (published, host.run("dnslbctl status"))
 
     def order(words: str) -> None:
-        """A daemon that has just started has no lease for a moment."""
+        """Run a command, allowing for a daemon that has just started and has no lease yet."""
         host.run(f"for i in {{1..200}}; do dnslbctl {words} && exit; sleep 0.1; done; exit 1")
 
     scripts = [block.script for block in blocks_of(GUIDE)]

@@ -19,7 +19,7 @@ HEAD = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z
 
 
 class Peer:
-    """Answers each connection with given pieces, then hangs up, or does not."""
+    """Sends the given pieces on each connection, and then optionally closes it."""
 
     def __init__(self, path: Path, pieces: tuple[bytes, ...], *, hang: bool) -> None:
         self.path = str(path)

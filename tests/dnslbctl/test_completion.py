@@ -48,7 +48,7 @@ def daemon(tmp_path: Path) -> Iterator[Daemon]:
 
 @pytest.fixture(scope="module")
 def shown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Get]:
-    """How to ask a daemon that shows `STATUS`."""
+    """The arguments for reaching a daemon that serves `STATUS`."""
     path = tmp_path_factory.mktemp("completion") / "s"
     with running(path, STATUS):
         yield Client(str(path), PATIENCE_S).get
@@ -145,7 +145,7 @@ def test_older_completion_scripts_can_still_request_candidates_by_kind(shown: Ge
 
 
 def test_bash_completes_after_a_colon(daemon: Daemon) -> None:
-    """Readline replaces only what stands behind the last one."""
+    """Readline replaces only the text after the last colon."""
     assert complete(daemon, "dnslbctl drain tcp:") == ["//192.0.2.1:80"]
     assert complete(daemon, "dnslbctl drain http://192.0.2.2:80") == ["8080/ready"]
 

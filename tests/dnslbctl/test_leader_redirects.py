@@ -49,8 +49,10 @@ def test_the_leader_is_found_among_members(three: list[Member], tried: Tried) ->
 
 
 class Pauses:
-    """A clock that only pauses move, so that every member is asked in time on any machine; the
-    first one leaves time for one more round of a minute."""
+    """A clock that advances only during pauses, so that every member is tried on any machine.
+
+    The first pause leaves time for one more round of a minute.
+    """
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -137,7 +139,7 @@ def test_leader_errors_are_printed_with_their_exit_codes(three: list[Member], tr
 
 @contextmanager
 def answering(*pieces: bytes, times: int = 1) -> Iterator[str]:
-    """Somebody who answers each of some connections with these bytes, and then hangs up."""
+    """Run a server that sends these bytes on each of several connections, and then closes them."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
         def serve() -> None:

@@ -50,7 +50,7 @@ def environ(**more: str) -> dict[str, str]:
 
 
 def ctl(daemon: Daemon | None, *words: str) -> subprocess.CompletedProcess[str]:
-    """What `process` does, in this process: to start one takes far longer than all of the rest."""
+    """Like `process`, but in this process, because starting one takes far longer than the test."""
     streams = [io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(3)]
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("DNSLB_SOCKET", raising=False)

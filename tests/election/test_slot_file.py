@@ -30,7 +30,7 @@ def value_in(data: bytes) -> bytes | None:
 
 
 def reopened(tmp_path: Path, data: bytes) -> SlotFile:
-    """What a start finds."""
+    """Return what a restart reads."""
     (tmp_path / "state").write_bytes(data)
     file = SlotFile(tmp_path / "state")
     file.read()

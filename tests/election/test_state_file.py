@@ -49,7 +49,7 @@ CHANGES: tuple[StateChange, ...] = (
 
 
 async def loaded(path: Path, clock: FakeClock) -> tuple[StoredState, float]:
-    """What a fresh process publishes at its start."""
+    """Return what a new process publishes at startup."""
     seen: list[tuple[StoredState, float]] = []
     published = trio.Event()
 
@@ -159,7 +159,7 @@ async def test_failed_in_place_write_leaves_the_old_state(tmp_path: Path, step: 
     real, calls = getattr(os, step), []
 
     def fails_once(*arguments: object) -> object:
-        """Not when the old value is put back."""
+        """Fail once, but not when the old value is restored."""
         calls.append(arguments)
         if len(calls) == 1:
             full()

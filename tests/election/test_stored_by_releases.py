@@ -47,7 +47,7 @@ ADDED = RecordDecisions(
 
 
 def check(state: StoredState, release: str) -> None:
-    """What that release was told and did."""
+    """Check the commands and decisions that the release stored."""
     assert state.operator.overrides[ENDPOINT].reason == "new kernel"
     assert state.checkpoint.owned == {KEY: OwnedRRset("example.org", 60, ("192.0.2.2",))}
     pauses, guard = state.operator.pauses, state.checkpoint.guard
@@ -106,7 +106,7 @@ def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release
 
 
 def test_state_with_a_newer_format_version_is_refused() -> None:
-    """Format 1 is all that the release before reads, so it gets that wherever it is enough."""
+    """The previous release reads only format 1, so that is written wherever it is sufficient."""
     assert json.loads(to_bytes(SavedState(epoch=7)))["format"] == 1
     data = to_bytes(SavedState(runs=("n1",)))
     assert json.loads(data)["format"] == 2

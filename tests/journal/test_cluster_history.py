@@ -58,7 +58,7 @@ class Cluster:
             world.wait(seconds - 8)
 
     def answers(self, member: str, *others: str) -> HistoryQueries:
-        """Those of ``member``, which can ask only these ``others``."""
+        """Return the history queries of ``member``, which can reach only ``others``."""
 
         async def ask(path, parameters) -> MemberAnswers:
             told = {
@@ -185,7 +185,7 @@ def test_merged_timeline_prefers_member_that_knows_the_state(ours, theirs, toget
 
 
 def change(at: float, before: str, after: str, plan: str | None = None) -> messages.Change:
-    """Addresses as letters. Without a plan somebody else wrote it."""
+    """Build a change with addresses as letters. Without a plan, it is another writer's."""
     key = RRsetKey(NAME, "A")
     told = ChangeView("", "", key, (*before,), (*after,), 60, "", "health", "applied", at, plan)
     return change_message(replace(told, applied_wall=at))
@@ -214,7 +214,7 @@ def test_stall_events_are_kept_per_member() -> None:
 
 
 def test_history_includes_changes_another_member_cached_from_leader(cluster) -> None:
-    """m3 is new, m2 ran, but not yet as a member, and the leader that wrote it does not answer."""
+    """m3 is new, m2 ran but was not yet a member, and the leader that wrote it is unreachable."""
     done = change_message(operations.change("done", state="applied", applied_wall=operations.WALL))
     waits = change_message(operations.change("waits"))
 

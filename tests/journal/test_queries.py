@@ -64,7 +64,7 @@ def availability(directory: Path, world: World, since_wall: float = 0.0) -> list
 
 
 def answers(directory: Path, member: str, *others: str, silent: str = "") -> HistoryQueries:
-    """Those of ``member``, which can ask ``others``, but not ``silent``."""
+    """Return the history queries of ``member``, which can reach ``others`` but not ``silent``."""
 
     async def ask(path, parameters) -> MemberAnswers:
         told = {
@@ -109,7 +109,7 @@ def test_an_outage_is_explained_with_its_votes_also_after_a_restart(tmp_path) ->
 
 
 def test_stale_name_server_responses_are_kept_in_history(tmp_path) -> None:
-    """Also from a later file, which nobody told of it again."""
+    """They also appear in a later file, although they were not reported again."""
     key = RRsetKey(NAME, "A")
     lag = ServerLag(
         "ns2", silent=False, sentence="", names=(str(key),), count=1, since_wall=0.0, overdue=True
@@ -423,7 +423,7 @@ def test_wall_clock_jump_does_not_count_toward_availability(tmp_path) -> None:
 
 
 def test_a_journal_of_the_first_format_is_read_whole() -> None:
-    """It was recorded before 0.2.0 was released, and is never made again."""
+    """It was recorded before 0.2.0 was released, and must never be regenerated."""
     directory = Path(__file__).parent / "stored" / "format-1"
     (file,) = list_journal_files(directory)
     assert len(list(read_lines(file))) == len(file.read_bytes().splitlines())

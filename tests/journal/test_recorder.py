@@ -98,7 +98,7 @@ class AdjustedClock(Clock):
 
 @pytest.mark.parametrize("jump_s", [3600.0, -3600.0])
 async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> None:
-    """Questions are asked by the new time, and no endpoint was up or down for that long."""
+    """Queries use the new time, and the jump must not count as uptime or downtime."""
     clock = AdjustedClock()
     one = JournalRecorder(
         tmp_path, 1 << 20, 1e9, instance="t1", version="1", clock=clock, alerts=Board()

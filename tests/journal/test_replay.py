@@ -28,14 +28,14 @@ def world() -> World:
 
 
 def replayed(directory) -> tuple[list[bytes], list[bytes]]:
-    """What was decided, and what a new controller decides."""
+    """Return the recorded decisions, and those of a new controller."""
     parts = [part for part in replay(directory) if isinstance(part, ReplayedStep)]
     decided = [line for part in parts for line in part.recorded]
     return decided, [line for part in parts for line in part.again]
 
 
 def test_replay_of_ten_minutes_of_chaos_is_byte_identical(tmp_path) -> None:
-    """In another process, in which sets have another order."""
+    """The replay runs in another process, in which sets have another iteration order."""
     one = record(world(), tmp_path).start()
     one.vote_all("up")
     live_through(one, 300, 1)
@@ -51,7 +51,7 @@ def test_replay_of_ten_minutes_of_chaos_is_byte_identical(tmp_path) -> None:
 
 
 def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, capsys) -> None:
-    """As in the field, where old files are pruned and processes run for months."""
+    """In production, old files are pruned and processes run for months."""
     one = record(world(), tmp_path, "1").start()
     for number in range(4):
         one.vote_all({"192.0.2.0": "down"} if number % 2 else "up")

@@ -9,7 +9,7 @@ from dnslb.net.listeners import ConnectionSlots
 
 
 class Guests:
-    """Each stays until it is sent away."""
+    """Clients that stay connected until they are evicted."""
 
     def __init__(self, nursery: trio.Nursery, places: ConnectionSlots) -> None:
         self._nursery = nursery

@@ -314,8 +314,11 @@ async def test_incomplete_tls_handshake_times_out(
 async def test_handshakes_are_rate_limited_newest_first(
     context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    """A hundred at once would hold everything else up for a tenth of a second. The newest goes
-    first: a flood sends the oldest away, so whoever waited for long has no time left for more."""
+    """A hundred at once would block everything else for a tenth of a second.
+
+    The newest goes first, because a flood evicts the oldest, which then have no time left to
+    finish.
+    """
     port = Port(PortLimits(handshakes_per_s=2), context)
     ends: list[tuple[float, PeerIdentity]] = []
 

@@ -58,7 +58,7 @@ async def test_mutual_tls_handshake_yields_client_names_and_roles(
 async def test_an_intermediate_ca_is_trusted_without_its_root(
     authority: Authority, tmp_path: Path
 ) -> None:
-    """As curl and Go do."""
+    """curl and Go do the same."""
     child = Authority(authority.ca.create_child_ca(), tmp_path / "child")
     child.directory.mkdir()
     child.ca.cert_pem.write_to_path(str(child.directory / "ca.pem"))
@@ -315,7 +315,7 @@ def test_invalid_renewed_files_keep_previous_context(
 def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
     server_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As on a mount whose server is gone, and comes back."""
+    """This happens on a network mount whose server fails and recovers."""
     answers = threading.Event()
     answers.set()
 

@@ -63,7 +63,7 @@ class Play:
         return [*events, *shown, *self._dns_now()]
 
     def _dns_now(self) -> list[str]:
-        """Names whose answer changed."""
+        """Return the names whose records changed."""
         now = {str(k): " ".join(v) for k, (_, v) in sorted(self.world.records.items())}
         lines = [f"DNS {k}  {v}" for k, v in now.items() if self.dns.get(k) != v]
         lines += [f"DNS {k}  (gone)" for k in self.dns if k not in now]
@@ -120,7 +120,7 @@ class Play:
         self.do_restart()
 
     def do_members(self, digest: str = "") -> None:
-        """All voters say that they have this configuration; without one: they differ."""
+        """Let all voters announce this configuration; without one, they disagree."""
         self.world.feed(MemberConfigsCompared(digest))
 
     def do_reload(self, *names: str) -> None:
@@ -142,11 +142,11 @@ class Play:
             self.world.vote(one, dict.fromkeys(addresses.split(), state))
 
     def do_site(self, name: str, *addresses: str) -> None:
-        """A name with plain addresses."""
+        """Define a name with auto-detected checks."""
         self.loadbalancers.append(visited(*addresses, name=name))
 
     def do_see(self, address: str, https: str, http: str) -> None:
-        """What all agents get from a server from now on: a status code, or why there is none."""
+        """Set what all agents get from a server from now on: a status code, or an error."""
         self.answers[address] = ANSWERS.get(https, https), ANSWERS.get(http, http)
         for _ in range(3):  # what is learned makes other checks
             report(self.world, self.answers)
@@ -167,18 +167,18 @@ class Play:
         self.world.feed(LoopStalled(float(seconds)))
 
     def do_edit(self, name: str, rtype: str, *values: str) -> None:
-        """Somebody writes into DNS by hand."""
+        """Edit DNS externally."""
         self.world.publish(name, *values, rtype=rtype)
 
     def do_notice(self, *zones: str) -> None:
-        """The provider says that something else may stand there."""
+        """Let the provider report that the zone may have changed."""
         self.world.feed(ZonesPossiblyChanged(zones))
 
     def do_cname(self, name: str, target: str) -> None:
         self.world.cnames[name] = target
 
     def do_unreachable(self, *words: str) -> None:
-        """``unreachable WHY``: no zone can be asked for; without a reason, again."""
+        """``unreachable WHY`` makes all zone lookups fail; without a reason, they succeed again."""
         self.world.fail_find = " ".join(words) or None
 
     def do_fail(self, what: str, kind: str, *words: str) -> None:
@@ -203,7 +203,7 @@ class Play:
         return [f"{'done' if answer.ok else 'refused'}: {answer.sentence}"]
 
     def do_attention(self) -> list[str]:
-        """What people are told."""
+        """Show the alerts."""
         rows = [row for row in self.world.status.attention if row.part_of is None]
         return [f"{r.severity}: {r.sentence}\n    next: {r.next}" for r in rows] or ["nothing"]
 
@@ -212,7 +212,7 @@ class Play:
         return [f"{v.state} {v.id} {v.key}: {v.reason}" for v in open_] or ["none"]
 
     def do_json(self) -> list[str]:
-        """What programs read: attention and open changes in the control API and in the journal."""
+        """Show the alerts and open changes as JSON, as in the control API and the journal."""
         status = self.world.status
         open_ = [change for change in status.changes if change.state in OPEN]
         answer = status_message(INFO, status, ALONE, self.world.now)

@@ -20,8 +20,11 @@ from tests.sim.oracle import Broken
 
 
 def plans(first: int, count: int, trouble_s: float) -> Iterator[Plan]:
-    """Three to seven nodes, half of the runs with changes of members, a third on a rude network,
-    half of all of that in more trouble, a quarter with members of different profiles."""
+    """Return plans with three to seven nodes.
+
+    Half have membership changes, a third a lossy network, half of all those more faults, and a
+    quarter mixed timing profiles.
+    """
     for seed in range(first, first + count):
         yield Plan(
             seed,

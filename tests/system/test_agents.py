@@ -15,7 +15,7 @@ from tests.system.ports import free_port
 
 
 class Fleet:
-    """A daemon that hears agents, and the agents' processes by name."""
+    """A daemon that receives agents' reports, and the agents' processes by name."""
 
     def __init__(self, directory: Path) -> None:
         self.stage = Stage(directory)

@@ -55,7 +55,7 @@ class Scene:
         self.stage.wait(lambda: self.autodns.values(WWW) == wanted)
 
     def wait_applied(self) -> None:
-        """Until nothing is open any more."""
+        """Wait until no change is pending."""
         self.stage.wait(lambda: self.stage.json("status")["pending_changes"] == 0)
 
     def methods_of(self, act: Callable[[], object]) -> list[str]:
@@ -68,7 +68,7 @@ class Scene:
         return {row["kind"]: row for row in self.stage.json("status")["attention"]}
 
     def check_pace(self) -> None:
-        """Never above what AutoDNS grants, whoever calls; nor above our own rate for long."""
+        """Check that the calls never exceed AutoDNS's limit, nor our own rate for long."""
         at = sorted(seen.at for seen in self.api.seen)
         for first, last in zip(at, at[LIMIT:], strict=False):
             assert last - first > 1.0

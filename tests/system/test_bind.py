@@ -29,7 +29,7 @@ RIVAL = marker.format_marker(FencingToken("tests", 10**12, 1, "rival"))
 
 
 def bind_toml(server: Named, directory: Path, port: int = 0) -> str:
-    """``port``: of what stands before the server."""
+    """Return the configuration. ``port`` is that of a proxy in front of the server."""
     key = directory / "tsig.key"
     key.write_text(key_statement(KEY))
     key.chmod(0o600)
@@ -54,7 +54,7 @@ class Scene:
         self.stage.close()
 
     def answer(self) -> set[str]:
-        """The last octets of what named answers for www."""
+        """Return the last octets of the addresses that named returns for www."""
         query = dns.message.make_query(WWW, "A")
         found = dns.query.udp(
             query, self.named.address[0], port=self.named.port, timeout=PATIENCE_S
@@ -129,7 +129,7 @@ def test_tsig_secret_never_appears_in_any_output(scene: Scene) -> None:
 
 
 def assert_stays(scene: Scene, version: object) -> None:
-    """For longer than a deposed writer would take to do harm."""
+    """Assert that DNS stays unchanged for longer than a deposed writer would need to change it."""
     end = time.monotonic() + 1.0
     while time.monotonic() < end:
         assert scene.ground.version() == version
@@ -154,7 +154,9 @@ def test_a_daemon_that_sleeps_between_plan_and_write_changes_nothing(scene: Scen
 def test_an_update_that_arrives_after_another_took_over_changes_nothing(
     scene: Scene, stopped: bool
 ) -> None:
-    """Beyond the last gate, in the network: only the server can refuse it there."""
+    """The update has passed the last gate and is in the network, so only the server can
+    refuse it.
+    """
     scene.stage.start()
     scene.wait_answer("1", "2")
     scene.proxy.hold_next()
@@ -187,7 +189,7 @@ FOREIGN = "".join(
 
 
 def flip_configuration(stage: Stage) -> str:
-    """Nobody checks these endpoints: what lives is what people say."""
+    """Return a configuration whose endpoints are unchecked, so that only overrides decide."""
     head = stage.config.read_text().partition("[lb.")[0]
     rows = "\n".join(
         f'"{name}" = [' + ", ".join(f'"none://10.0.{i}.{j}:80"' for j in range(1, 5)) + "]"
@@ -200,7 +202,7 @@ def flip_configuration(stage: Stage) -> str:
 def test_foreign_records_are_equal_after_many_random_flips(
     tmp_path: Path, named: StartNamed, flips: int
 ) -> None:
-    """Sixteen people steer at once, so that flips of many names meet in one update."""
+    """Sixteen clients send overrides at once, so that changes to many names share one update."""
     server = named(NamedZone("example.org", FOREIGN))
     stage = Stage(tmp_path, publisher=bind_toml(server, tmp_path))
     stage.config.write_text(flip_configuration(stage))
@@ -231,7 +233,7 @@ def test_foreign_records_are_equal_after_many_random_flips(
 
 
 def flip(stage: Stage, luck: random.Random, count: int) -> dict[str, set[str]]:
-    """Endpoints die and live by word of mouth; returns those that live in the end, by name."""
+    """Force endpoints up and down, and return those that are up in the end, by name."""
     living: dict[str, set[str]] = {name: set() for name in NAMES}
     flips = [(name, j) for name in NAMES for j in range(1, 5)]
     flips += [(luck.choice(NAMES), luck.randint(1, 4)) for _ in range(count)]

@@ -34,7 +34,7 @@ def reload(scene: Scene, directory: Path, server: Named, port: int) -> None:
 
 
 def assert_all_is_well(scene: Scene) -> None:
-    """Nothing waits for a restart, and nobody resigned."""
+    """Assert that nothing waits for a restart, and that no instance was fenced out."""
     scene.stage.wait(lambda: not {"config-restart", "zone-error"} & set(scene.kinds()))
     assert "resigned" not in scene.kinds()
 
@@ -51,7 +51,7 @@ def test_a_rotated_key_needs_no_restart(scene: Scene, tmp_path: Path) -> None:
 
 
 def test_a_moved_server_needs_no_restart(scene: Scene, tmp_path: Path, named: StartNamed) -> None:
-    """The new one has the zone as it was made: nothing there is known to be ours."""
+    """The new server has the initial zone, in which nothing is known to be ours."""
     old = scene.named
     scene.named = named(NamedZone("example.org"), keys=(ROTATED, ADMIN))
     reload(scene, tmp_path, scene.named, scene.proxy.port)

@@ -31,7 +31,7 @@ THEIRS = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
 
 class Check:
-    """Runs the verb with the configuration of a ground."""
+    """Runs the command with the configuration of a provider setup."""
 
     def __init__(self, ground: Ground, directory: Path, capsys: Captured, *names: str) -> None:
         self.ground = ground
@@ -259,7 +259,7 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
 def test_an_interrupted_canary_is_removed(
     check: Check, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
-    """Ctrl-C after each step: nothing is left, and the exit code says that it failed."""
+    """After Ctrl-C at any step, nothing is left behind, and the exit code reports a failure."""
     foreign = check.ground.foreign()
     whole = getattr(CanaryTest, step)
 
@@ -372,7 +372,7 @@ def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
 
 
 def test_ineffective_fencing_is_an_error(check: Check, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As if the provider compared nothing: the strange token is let through as ours."""
+    """The provider behaves as if it compared nothing, and accepts a foreign token as ours."""
     monkeypatch.setattr(FencingToken, "_replace", lambda token, **changed: token)
     code, shown = check.json("--canary", CANARY)
     assert (code, shown["canary"]["fence"]) == (1, "broken")

@@ -126,7 +126,7 @@ def trust_anchors(port: int) -> list[str]:
 
 
 def resolve() -> str:
-    """Query Unbound for www; return the CNAME's target, or else what is wrong with the answer."""
+    """Query Unbound for www; return the CNAME's target, or else what is wrong with the response."""
     response = dns.query.udp(dns.message.make_query(WWW, "A", want_dnssec=True), HOST, PATIENCE_S)
     found = {rrset.rdtype: rrset for rrset in response.answer}
     if response.rcode() != dns.rcode.NOERROR:

@@ -25,7 +25,7 @@ def stage(tmp_path: Path) -> Iterator[Stage]:
 
 
 def timed(stage: Stage) -> list[bool]:
-    """Of each endpoint, whether a round trip is told."""
+    """Return for each endpoint whether a round-trip time is reported."""
     rows = stage.json("endpoints")
     return [any("round_trip_seconds" in vote for vote in row["votes"].values()) for row in rows]
 
@@ -136,7 +136,7 @@ def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(sta
 
 @pytest.mark.parametrize("what", ["configuration", "secret"])
 def test_hanging_reload_does_not_block_shutdown(stage: Stage, what: str) -> None:
-    """A pipe without a writer hangs as a file on a dead mount does."""
+    """A pipe without a writer hangs like a file on an unreachable mount."""
     stage.start()
     stage.wait_answer("1", "2")
     assert stage.process is not None
@@ -158,7 +158,7 @@ def test_hanging_reload_does_not_block_shutdown(stage: Stage, what: str) -> None
 
 
 def test_second_instance_error_lists_all_conflicting_settings(stage: Stage) -> None:
-    """Whichever of them is in use first."""
+    """This holds whichever of them is found to be in use first."""
     stage.start()
     own_state = ("-state-dir", str(stage.config.parent / "second"))
     for more in ((), own_state):
@@ -174,7 +174,7 @@ def test_second_instance_error_lists_all_conflicting_settings(stage: Stage) -> N
 def test_explicit_port_in_use_is_listed_as_a_conflicting_setting(
     stage: Stage,
 ) -> None:
-    """Also if it is the usual one."""
+    """This also holds for the default port."""
     stage.configure()
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):  # somebody else may have it

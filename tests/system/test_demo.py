@@ -26,7 +26,7 @@ from tests.system.ports import free_port
 
 @contextmanager
 def demo(*arguments: str, tmp: Path, stderr: Path) -> Iterator[tuple[Process, IO[str]]]:
-    """And what it tells."""
+    """Start the demo, and return it with its output."""
     read, write = os.pipe()
     environ = {**os.environ, "TMPDIR": str(tmp)}
     with os.fdopen(write, "wb") as told, stderr.open("wb") as errors:
@@ -40,7 +40,7 @@ def demo(*arguments: str, tmp: Path, stderr: Path) -> Iterator[tuple[Process, IO
 
 
 def watch_demo(*arguments: str, tmp_path: Path, enough: Callable[[str], bool]) -> None:
-    """Interrupts it when it has told enough, however long that takes; it has to clean up."""
+    """Interrupt the demo once it has printed enough, and check that it cleans up."""
     errors = tmp_path / "stderr"
     options = ("--plain", "--duration", str(2 * PATIENCE_S), *arguments)
     # A short path: that of a control socket has at most 107 bytes.
@@ -123,7 +123,7 @@ def test_signal_stops_the_demo_and_removes_its_directory(tmp_path: Path, number:
 
 
 def test_a_killed_demo_leaves_no_process(tmp_path: Path) -> None:
-    """Not even a member that stands still, as one does in the demo."""
+    """This includes a member that the demo has paused."""
     with demo("--plain", tmp=tmp_path, stderr=tmp_path / "stderr") as (process, stdout):
         for line in stdout:
             if "-> zone file: www.demo.test A" in line:
@@ -138,7 +138,7 @@ def test_a_killed_demo_leaves_no_process(tmp_path: Path) -> None:
 
 
 def state_of(pid: int) -> tuple[str, int]:
-    """As in proc(5), and the parent. Z: it is dead, but nobody has asked for its exit code."""
+    """Return a process's state as in proc(5), and its parent. Z is a zombie."""
     try:
         state, parent = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
     except (FileNotFoundError, ProcessLookupError):

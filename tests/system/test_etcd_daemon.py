@@ -77,7 +77,7 @@ def made() -> Iterator[list[Installation]]:
 def installed(
     request: pytest.FixtureRequest, tmp_path: Path, etcd: StartEtcd, made: list[Installation]
 ) -> Installation:
-    """Not started yet; what Go's programs have, unless a test asks for v3."""
+    """Return an installation that is not started yet, with the v2 API unless a test requests v3."""
     api: str = getattr(request, "param", "v2")
     made.append(Installation(tmp_path, etcd(v2=api == "v2"), api))
     return made[0]

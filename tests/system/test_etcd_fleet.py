@@ -47,7 +47,7 @@ class StoringHealthd(GoHealthd):
 
 
 class GoHealthagent:
-    """Fetches the list, splits each entry at "://" and ":", and posts what the test says."""
+    """Fetches the list, splits each entry at "://" and ":", and posts scripted statuses."""
 
     def __init__(self, name: str, url: str, files: TlsFiles) -> None:
         self._url, self._headers = url, {"X-Agent-Name": name}

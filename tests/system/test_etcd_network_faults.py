@@ -217,7 +217,7 @@ async def test_paused_etcd_raises_an_alert_until_it_resumes(
 async def test_watch_position_is_not_reused_across_different_clusters(
     etcd: StartEtcd, between: Between, api: str
 ) -> None:
-    """A mistake in the configuration; what was followed in one says nothing of the other."""
+    """This is a configuration error; a position in one cluster means nothing in the other."""
     first, second = etcd(v2=api == "v2"), etcd(v2=api == "v2")
     proxy = await between(first)
     Store(second, api).report("ams", {A: False, B: False})

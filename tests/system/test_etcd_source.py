@@ -113,7 +113,7 @@ async def test_malformed_report_raises_an_alert_and_affects_only_its_agent(
 async def test_oversized_report_affects_only_its_agent(
     etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By v3, where all keys share one watch."""
+    """The test uses v3, in which all keys share one watch."""
     monkeypatch.setattr(client, "ANSWER_BYTES_MAX", 500_000)
     server = etcd(v2=False)
     store, giant = Store(server, "v3"), "x" * 450_000

@@ -21,7 +21,9 @@ OURS = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 
 
 class Verbs:
-    """Runs verbs with the configuration of a ground; ``err`` is what was told last."""
+    """Runs commands with the configuration of a provider setup. ``err`` is the last error
+    output.
+    """
 
     def __init__(self, ground: Ground, directory: Path, capsys: Captured) -> None:
         self.ground = ground
@@ -184,7 +186,7 @@ def many(named: StartNamed, tmp_path: Path, capsys: Captured) -> Verbs:
 
 
 def marked(verbs: Verbs, **markers: str | None) -> dict[str, str | None]:
-    """Sets the markers of zones by their last label; returns those that stand there."""
+    """Set the markers of zones by their last label, and return the current markers."""
     assert isinstance(verbs.ground, BindGround)
     named, found = verbs.ground.named, dict[str, str | None]()
     for zone in ZONES:

@@ -82,7 +82,7 @@ def test_a_marker_that_is_removed_is_taken_again(scene: Scene) -> None:
 
 
 def test_zone_recreated_without_marker_is_reclaimed_and_republished(scene: Scene) -> None:
-    """Which has neither our marker nor our addresses."""
+    """The recreated zone has neither our marker nor our addresses."""
     stage, named = scene.stage, scene.ground.named
     conf, (zone,) = named.directory / "named.conf", named.directory.glob(f"{ZONE}*")
     whole, first = conf.read_text(), zone.read_bytes()

@@ -35,7 +35,7 @@ BIND = "docs/providers/bind.md"
 
 
 def blocks(page: str, language: str) -> list[str]:
-    """What stands between the page's fences of this language."""
+    """Return the page's code blocks in this language."""
     found: list[str] = []
     lines: list[str] | None = None
     opened = ""
@@ -107,7 +107,7 @@ class Newcomer:
         return done.stdout
 
     def wait_for(self, *last_bytes: int) -> None:
-        """Until the zone file has these addresses."""
+        """Wait until the zone file has these addresses."""
         end = time.monotonic() + PATIENCE_S
         wanted = [f"192.0.2.{number}" for number in last_bytes]
         zone = self.here / "zones/example.org.zone"

@@ -53,7 +53,7 @@ class OneSite(BaseHTTPRequestHandler):
 
 
 class Site:
-    """A host with a `named` and web servers. Close it."""
+    """A host with a `named` and web servers. The caller closes it."""
 
     def __init__(self, place: Place, directory: Path) -> None:
         self.place, self.directory = place, directory
@@ -63,7 +63,7 @@ class Site:
         self._web: list[tuple[WebServers, tuple[str, ...]]] = []
 
     def serve(self, options: str, *others: str, ns: str = "ns", chroot: bool = False) -> None:
-        """At the usual port. ``others``: more zones."""
+        """Start named on the default port. ``others`` are further zones."""
         here = self.directory
         inside = "" if chroot else here
         (here / "dnslb.key").write_text(key_statement(KEY))
@@ -104,7 +104,7 @@ class Site:
         return self.run("init", *words)
 
     def run(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """With a resolver that is part of this network, if there is any."""
+        """Run the command with this network's resolver, if it has one."""
         script = f'mount --bind {self.directory}/resolv.conf /etc/resolv.conf && exec "$@"'
         return subprocess.run(
             [
@@ -203,7 +203,7 @@ def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, 
 
 
 def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Site, Site]) -> None:
-    """Its name servers say which service that is, and what the zone has."""
+    """The zone's name servers identify the service, and provide its records."""
     here, away = sites
     away.serve("", "ns.hetzner.com", ns="helium.ns.hetzner.com.")
     (here.directory / "resolv.conf").write_text(f"nameserver {away.place.address}\n")

@@ -33,7 +33,7 @@ class Scene:
 
     @property
     def observer(self) -> Observer:
-        """Of all answers since it was first asked for."""
+        """The observer of all responses since this was first used."""
         if self.watched is None:
             self.watched = Observer(self.ground.named, WWW, ZONE, self.fleet.endpoints)
         return self.watched
@@ -114,7 +114,7 @@ def tell_what_is_so(scene: Scene) -> None:
 
 
 def die_by_kill_9(scene: Scene) -> None:
-    """Another one takes the marker; what was ordered at the dead one is still in force."""
+    """Another replica takes the marker, and the overrides set at the killed one stay in effect."""
     fleet = scene.fleet
     holder, before = fleet.holder(), scene.token()
     heir = scene.other(holder)
@@ -131,7 +131,7 @@ def die_by_kill_9(scene: Scene) -> None:
 
 
 def leave_at_sigterm(scene: Scene) -> None:
-    """Nobody has to wait for a Lease that is given back."""
+    """A released Lease is taken over without a wait."""
     fleet = scene.fleet
     holder, term = fleet.holder(), scene.token().term
     assert fleet.stop(holder) == 0
@@ -145,7 +145,7 @@ def leave_at_sigterm(scene: Scene) -> None:
 
 
 def stand_still(scene: Scene) -> None:
-    """A holder that wakes up believing that it may write, writes nothing."""
+    """A holder that resumes after a pause, still believing that it may write, writes nothing."""
     fleet = scene.fleet
     holder = fleet.holder()
     fleet.send_signal(holder, signal.SIGSTOP)
@@ -162,7 +162,7 @@ def stand_still(scene: Scene) -> None:
 
 
 def be_without_an_api_server(scene: Scene) -> None:
-    """Nobody writes, DNS stays, and all goes on by itself when it is back."""
+    """No replica writes and DNS stays unchanged, and everything resumes when the server is back."""
     fleet = scene.fleet
     fleet.server.stand_still()
     names = list(fleet.replicas)

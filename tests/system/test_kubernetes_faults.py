@@ -88,7 +88,7 @@ class Scene:
         self.fleet.wait(lambda: self.spec()["renewTime"] != before)
 
     def check_flow(self, address: str) -> None:
-        """What dies is withdrawn, and what lives again is published."""
+        """Check that a failed endpoint is withdrawn, and published again when it recovers."""
         endpoint = self.fleet.endpoints[(FIRST, SECOND).index(address)]
         (other,) = {FIRST, SECOND} - {address}
         endpoint.down()
@@ -173,7 +173,7 @@ def test_start_without_api_server_raises_an_alert_and_stops_cleanly(
 def test_daemon_works_through_a_proxy_that_closes_each_connection(
     tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
-    """Its answers, those of a watch too, end with the connection."""
+    """The proxy delimits every response, including a watch, by closing the connection."""
     zones = tmp_path / "zones"
     zones.mkdir()
     zone = zones / f"{ZONE}.zone"

@@ -76,7 +76,7 @@ class Installation:
         self.named.rndc("reconfig")
 
     def answer(self, name: str) -> frozenset[str]:
-        """Addresses; one that is no address where the server refuses to answer."""
+        """Return the addresses, or a placeholder if the server refuses the query."""
         query = dns.message.make_query(name, "A")
         found = dns.query.udp(
             query, self.named.address[0], port=self.named.port, timeout=PATIENCE_S
@@ -91,12 +91,12 @@ class Installation:
         self.stage.wait(lambda: all(self.answer(name) == set(addresses) for name in names))
 
     def rows(self) -> dict[str, str]:
-        """What needs a person, by its kind."""
+        """Return the alerts that need attention, by kind."""
         return {r["kind"]: r["sentence"] for r in self.stage.json("status")["attention"]}
 
 
 class Watcher:
-    """Asks for all names in turn, and keeps what was wrong."""
+    """Queries all names in turn, and records the wrong responses."""
 
     def __init__(self, installation: Installation) -> None:
         self._installation = installation
@@ -208,7 +208,7 @@ def rotate_the_key(installation: Installation) -> None:
 
 
 def hide_a_name(installation: Installation, watcher: Watcher) -> None:
-    """Somebody makes a zone below one of ours, in which the name does not stand."""
+    """Create a subzone of one of our zones, which does not contain the name."""
     name, server = f"shop.{ZONES[5]}", installation.named
     watcher.excused = name
     (server.directory / "new.db").write_text(HEAD.replace("60\n", "60\n", 1))
@@ -225,7 +225,9 @@ def hide_a_name(installation: Installation, watcher: Watcher) -> None:
 
 
 def change_the_policy(installation: Installation, watcher: Watcher) -> None:
-    """An outage with `none` empties all names; `keep` brings them back, dead or not."""
+    """An outage with `none` empties all names; `keep` restores their addresses, even
+    failed ones.
+    """
     watcher.excused = ".example"
     installation.options["when-all-down"] = "none"
     installation.reload()

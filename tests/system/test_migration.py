@@ -50,7 +50,7 @@ def commands(step: str) -> list[list[str]]:
 
 
 class Migration:
-    """A directory with the guide's `dnslb.yaml`, and what stands around it."""
+    """A directory with the guide's `dnslb.yaml`, and the services around it."""
 
     def __init__(self, directory: Path, server: Etcd) -> None:
         self.directory = directory
@@ -91,7 +91,7 @@ class Migration:
             self.server.put(agent, stored(self.votes, at=time.time()))
 
     def keep_alive(self) -> None:
-        """As agents do, who post now and then without a change."""
+        """Post unchanged statuses periodically, as agents do."""
         while not self.ended.wait(10):
             self.vote(a=self.votes[f"{A}:80"], b=self.votes[f"{B}:80"])
 

@@ -15,7 +15,7 @@ from tests.system.harness import Stage
 
 @pytest.fixture
 def heartbeat() -> Iterator[tuple[str, list[str]]]:
-    """The URL of a server, and the paths that were asked for."""
+    """Provide the URL of a server, and the paths that were requested."""
     asked: list[str] = []
 
     class Handler(BaseHTTPRequestHandler):

@@ -22,7 +22,7 @@ from tests.system.raft_harness import Cluster
 WWW = f"www.{ZONE}"
 OURS = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 STALLED = "(event loop stall)"
-"""A busy machine does that, and a plan then says that it cannot know."""
+"""A busy machine can stall, and the plan then reports that health is unknown."""
 THEIRS = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
 

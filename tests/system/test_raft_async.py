@@ -13,7 +13,7 @@ UNKNOWN = "A token is valid only on the member that issued it"
 
 
 class Typed:
-    """What was typed at a member, and what came out."""
+    """A command line that was run at a member, and its output."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -85,7 +85,9 @@ def what_is_typed_wrong(typed: Typed) -> None:
 
 
 def what_the_next_leader_knows(typed: Typed) -> None:
-    """Nothing of what the one before it was asked for, which says so; that one still does."""
+    """A new leader reports that it does not know its predecessor's tokens, which that one still
+    has.
+    """
     cluster = typed.cluster
     leader, before = agreed(typed)
     heir, third = sorted(cluster.seats.keys() - {leader})
@@ -106,8 +108,11 @@ def what_the_next_leader_knows(typed: Typed) -> None:
 
 
 def agreed(typed: Typed) -> tuple[str, str]:
-    """The leader, and the token of a command that the cluster agreed to. On a busy machine the
-    leadership may be lost meanwhile, which the token then tells for ever."""
+    """Return the leader, and the token of a committed command.
+
+    On a busy machine the leadership may be lost meanwhile, and the token then reports that
+    permanently.
+    """
     for in_time in looks():
         leader = typed.cluster.leader()
         token = typed.token(leader, "--async", "barrier")

@@ -52,7 +52,9 @@ class Theatre:
         self.cluster.wait(checked)
 
     def all_is_right(self) -> None:
-        """Everybody runs and agrees, everything lives and is published, nothing else changed."""
+        """Check that all members run and agree, all endpoints are published, and nothing else
+        changed.
+        """
         for name, seat in self.cluster.seats.items():
             if seat.process is None:
                 self.cluster.start(name)
@@ -66,7 +68,7 @@ class Theatre:
         assert self.ground.foreign() == self.foreign
 
     def agreed(self) -> bool:
-        """All say the same leader and term, and nobody wants a person."""
+        """Return whether all members report the same leader and term, and none needs attention."""
         try:
             told = [self.cluster.status(name) for name in self.cluster.seats]
         except Failed:
@@ -94,7 +96,7 @@ def theatre(
 
 
 class Chaos:
-    """What happens next; ``steps`` of it, each followed by what it undoes."""
+    """Injects ``steps`` random faults, and undoes each one afterwards."""
 
     def __init__(self, theatre: Theatre, seed: int) -> None:
         self.theatre, self.cluster = theatre, theatre.cluster
@@ -128,7 +130,7 @@ class Chaos:
             observer.raise_up(address)
 
     def strike(self) -> None:
-        """Mostly one is away at a time; at times two, and nobody may write."""
+        """Stop one member, or occasionally two, so that none may write."""
         if len(self.returns) >= (2 if self.luck.random() < 0.2 else 1):
             return
         name = self.victim()
@@ -163,7 +165,7 @@ class Chaos:
 
 
 def tell(theatre: Theatre, chaos: Chaos) -> None:
-    """The figures, for whoever reads the output (pytest -rP)."""
+    """Print the figures, which pytest -rP shows."""
     figures = theatre.observer.figures
     lost, back = sorted(figures.lost_s), sorted(figures.back_s)
     print(f"{len(chaos.done)} blows, {figures.answers} answers, terms {figures.terms}")
@@ -174,7 +176,7 @@ def tell(theatre: Theatre, chaos: Chaos) -> None:
 
 
 def test_dns_answers_stay_correct_under_random_failures(theatre: Theatre) -> None:
-    """Then a leader sleeps with a write in the network, which arrives when another one leads."""
+    """Finally, a leader is paused with a write in flight, which arrives under another leader."""
     chaos = Chaos(theatre, 3)
     for _ in range(60):
         chaos.step()
@@ -183,7 +185,7 @@ def test_dns_answers_stay_correct_under_random_failures(theatre: Theatre) -> Non
 
 @pytest.mark.soak
 def test_dns_answers_stay_correct_under_ten_minutes_of_random_failures(theatre: Theatre) -> None:
-    """Each run with another seed, which stands in its output."""
+    """Each run uses another seed, and prints it."""
     seed = time.time_ns()
     print(f"seed {seed}")
     chaos, end = Chaos(theatre, seed), time.monotonic() + LONG_S
@@ -202,7 +204,7 @@ def conclude(chaos: Chaos) -> None:
 
 
 def a_write_from_the_past(theatre: Theatre) -> None:
-    """Behind the last gate of its sender, only the server can refuse it, and does."""
+    """The write has passed its sender's last gate, so only the server can refuse it."""
     cluster, observer, ground = theatre.cluster, theatre.observer, theatre.ground
     leader = cluster.leader()
     old = observer.token

@@ -66,7 +66,7 @@ def what_it_says(cluster: Cluster) -> None:
 
 
 def what_the_others_say(cluster: Cluster) -> None:
-    """It is lost to them, and nobody counts on it."""
+    """The other members report it as down, and do not count it towards the quorum."""
     leader = cluster.leader(but="m3")
     (other,) = {"m1", "m2"} - {leader}
 

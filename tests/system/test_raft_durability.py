@@ -27,9 +27,9 @@ ANSWER_S = 8.0
 
 @dataclass
 class Steersman:
-    """Drains one endpoint again and again, clears it in between, each time for another reason.
+    """Repeatedly drains and clears one endpoint, each time with another reason.
 
-    ``wanted``: what may be in force: what was acknowledged last, and what was asked for since.
+    ``wanted`` has the reasons that may be in effect: the last acknowledged one, and any sent since.
     """
 
     cluster: Cluster
@@ -63,7 +63,7 @@ def steer(cluster: Cluster, name: str, address: str, **what: str) -> None:
 
 
 def endpoints(cluster: Cluster, name: str) -> dict[str, Any]:
-    """By address; raises `Failed`."""
+    """Return the endpoints by address. Raises `Failed`."""
     return {one["address"]: one for one in cluster.client(name).get("/endpoints").value}
 
 
@@ -89,9 +89,9 @@ def all_up(cluster: Cluster, name: str) -> bool:
 
 
 def wait_alike(cluster: Cluster) -> dict[str, str | None]:
-    """The reasons that all members tell, once each of them knows of an order that was given last.
+    """Return the reasons that all members report, once each of them knows a final override.
 
-    Before that they may agree on what is older than what was acknowledged.
+    Before that, they may agree on something older than what was acknowledged.
     """
     last = f"the last order at {time.monotonic_ns()}"
 
@@ -128,7 +128,7 @@ def _have_reached(steersmen: list[Steersman], counts: list[int]) -> bool:
     [5, pytest.param(30, marks=pytest.mark.long), pytest.param(300, marks=pytest.mark.soak)],
 )
 def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> None:
-    """Of the leader, of a follower, of all at once."""
+    """The leader is killed, then a follower, and then all members at once."""
     luck = random.Random(rounds)
     steersmen = [Steersman(cluster, f"192.0.2.{i}", random.Random(rounds * i)) for i in range(1, 4)]
     for number in range(rounds):

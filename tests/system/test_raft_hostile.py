@@ -55,7 +55,7 @@ def send(*parts: bytes, flood: bytes = b"") -> Attack:
 
 
 def cut(*parts: bytes) -> Attack:
-    """Ends in the middle, wherever luck says."""
+    """Close the connection at a random point in the middle of a message."""
 
     def attack(address: str, luck: random.Random) -> None:
         whole = b"".join(parts)
@@ -67,7 +67,7 @@ def cut(*parts: bytes) -> Attack:
 
 
 def drip(data: bytes) -> Attack:
-    """A byte now and then, for as long as it is let."""
+    """Send a byte now and then, until the server closes the connection."""
 
     def attack(address: str, luck: random.Random) -> None:
         with connection(address) as one:
@@ -84,7 +84,7 @@ def noise(address: str, luck: random.Random) -> None:
 
 
 def silence(address: str, luck: random.Random) -> None:
-    """More connections than there are places, which say nothing, or only who they are not."""
+    """Open more connections than there are slots, which send nothing or a false identity."""
     with contextlib.ExitStack() as stack:
         for number in range(100):
             with contextlib.suppress(OSError):
@@ -128,8 +128,10 @@ def resident_kb(cluster: Cluster, name: str) -> int:
 
 
 def besiege(cluster: Cluster, name: str) -> None:
-    """All at once, twice, while decisions are taken; the first time warms the member up. Whether
-    it leads all the time is not asked: a busy machine can depose it, too."""
+    """Run all of these twice while decisions are made; the first pass warms the member up.
+
+    The member need not lead throughout, because a busy machine can also depose it.
+    """
     over, decided = threading.Event(), list[bool]()
 
     def decide() -> None:

@@ -13,14 +13,16 @@ KIND = "raft-address"
 
 
 def step(cluster: Cluster, name: str) -> str:
-    """What this member's status advises about its address; "" when it says nothing."""
+    """Return this member's advice about its address, or "" if there is none."""
     rows: list[Any] = cluster.status(name)["attention"]
     return next((str(r["next"]) for r in rows if (r["kind"], r["subject"]) == (KIND, name)), "")
 
 
 def is_recorded(cluster: Cluster, name: str) -> bool:
-    """Does what the status of this member advises; whether the cluster has its new address. The
-    advice may be a moment old, from before the leadership moved."""
+    """Follow this member's advice, and return whether the cluster has its new address.
+
+    The advice may be slightly stale, from before a change of leader.
+    """
     for command in filter(None, step(cluster, name).removeprefix("run ").split("; then ")):
         cluster.ctl(name, *command.split()[1:])
     known = cluster.ctl(name, "raft", "get_configuration").stdout

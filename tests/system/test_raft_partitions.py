@@ -78,7 +78,7 @@ class Scene:
         return {row["kind"] for row in self.cluster.status(name)["attention"]}
 
     def writers(self) -> list[str]:
-        """Who sent each update that the server took, in their order."""
+        """Return the sender of each update that the server accepted, in order."""
         hosts = {place.address: name for name, place in self.network.places.items()}
         return [hosts[address] for address in _WRITER.findall(self.ground.named.log)]
 
@@ -91,13 +91,13 @@ class Scene:
         self.wait(lambda: self.observer.settled)
 
     def tell(self) -> None:
-        """How it ended, for whoever reads the output of a failure."""
+        """Print the final state, to help with debugging a failure."""
         for name in MEMBERS:
             status = self.cluster.status(name)
             print(name, status["role"], status["term"], status["attention"])
 
     def all_is_right(self) -> None:
-        """Everybody says the same leader, and nobody needs a person."""
+        """Check that all members report the same leader, and that none needs attention."""
 
         def agreed() -> bool:
             told = [self.cluster.status(name) for name in MEMBERS]
@@ -144,7 +144,7 @@ def alone(leader: str, others: list[str]) -> Ways:
 def test_a_leader_that_is_cut_off_writes_nothing_any_more(
     scene: Scene, ways: Callable[[str, list[str]], Ways]
 ) -> None:
-    """And another one does, who goes on when the network is whole again."""
+    """Another member writes instead, and continues after the partition heals."""
     old = scene.cluster.leader()
     cut = ways(old, scene.others(old))
     scene.network.cut(*cut)
@@ -166,7 +166,7 @@ def test_a_leader_that_is_cut_off_writes_nothing_any_more(
 
 @pytest.mark.long
 def test_where_nobody_reaches_a_majority_nothing_is_written(scene: Scene) -> None:
-    """A death stays published: not to know who may write is no reason to write."""
+    """A failed address stays published, because no member knows that it may write."""
     cut = tuple((one, other) for one in MEMBERS for other in scene.others(one))
     scene.network.cut(*cut)
     for name in MEMBERS:
@@ -184,7 +184,7 @@ def test_where_nobody_reaches_a_majority_nothing_is_written(scene: Scene) -> Non
 
 
 def dead(scene: Scene, name: str, address: str) -> bool:
-    """Whether the agent of this member says so."""
+    """Return whether this member's agent reports the endpoint as down."""
     found = scene.cluster.client(name).get("/endpoints").value
     (one,) = [one for one in found if one["address"] == address]
     return bool(one["votes"][name]["vote"] == "down")
@@ -192,8 +192,10 @@ def dead(scene: Scene, name: str, address: str) -> bool:
 
 @pytest.mark.long
 def test_single_broken_link_does_not_stop_failovers(scene: Scene) -> None:
-    """A member that does not hear the leader, while the third hears both, unseats nobody for
-    long: with each election it would else be another one's turn."""
+    """One member cannot reach the leader, while the third reaches both.
+
+    It must not keep deposing leaders, or the leadership would move with each election.
+    """
     leader = scene.cluster.leader()
     cut = both_ways(leader, scene.others(leader)[0])
     scene.network.cut(*cut)
@@ -229,8 +231,10 @@ def test_leader_that_cannot_reach_the_server_hands_over(scene: Scene, lost: str)
 
 @pytest.mark.long
 def test_dns_answers_stay_correct_under_random_partitions(scene: Scene) -> None:
-    """Any way is cut at any time, for as long as it takes a packet or an election; one seed for
-    each run, which stands in its output."""
+    """Any link is cut at any time, for as short as a packet or as long as an election.
+
+    Each run uses one seed, and prints it.
+    """
     seed = time.time_ns()
     print(f"seed {seed}")
     luck, end = random.Random(seed), time.monotonic() + 90

@@ -99,7 +99,7 @@ def test_recovered_member_fences_out_the_surviving_old_cluster(
 def test_cluster_takes_over_from_a_single_instance_only_on_request(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
-    """It knows nothing of the markers that the single one took, and its clock is behind theirs."""
+    """The cluster does not know the single instance's markers, and its clock is behind them."""
     ground = BindGround(tmp_path, named)
     cluster = make_cluster(publisher=ground.toml, endpoints=2, size=1)
     (tmp_path / "single").mkdir(mode=0o700)

@@ -17,7 +17,7 @@ MakeCluster = Callable[..., Cluster]
 WWW = f"www.{ZONE}"
 DRAINED = "192.0.2.4"
 SMALL = "m2"
-"""Whose disk it is that fills up."""
+"""The member whose disk fills up."""
 DECISIONS_MAX = 500
 
 
@@ -45,7 +45,7 @@ def wait_reason(cluster: Cluster, wanted: str, *names: str) -> None:
 
 
 def held(cluster: Cluster) -> set[str]:
-    """The ids of what waits for a person, as the leader tells."""
+    """Return the IDs of the changes that the leader holds for approval."""
     try:
         changes = cluster.client(cluster.leader()).get("/changes").value
     except Failed:
@@ -77,8 +77,10 @@ def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
 def test_a_rolling_restart_loses_no_decision(
     tmp_path: Path, named: StartNamed, make_cluster: MakeCluster
 ) -> None:
-    """A drain and a held withdrawal outlive every process that knew of them. Then a disk rots:
-    one cluster, since it is the processes that take the time."""
+    """A drain and a held withdrawal survive the restart of every member; then a disk is corrupted.
+
+    One cluster serves for both, because starting processes is slow.
+    """
     ground = BindGround(tmp_path, named)
     cluster = make_cluster(
         publisher=ground.toml, endpoints=4, lb='up-after = 0.2\nmax-withdraw = "25%"'
@@ -125,8 +127,7 @@ def all_up(cluster: Cluster) -> bool:
 
 
 def the_disk_is_full(cluster: Cluster, disk: SmallDisk) -> None:
-    """For the leader: it stops, saying why, and goes on when there is room; what was acknowledged
-    stands with the others."""
+    """The leader stops with a reason, and resumes when there is space. No decision is lost."""
     others = [name for name in cluster.seats if name != SMALL]
     if cluster.leader() != SMALL:
         cluster.raft("m1", "leadership_transfer_to_server", SMALL, cluster[SMALL].address)
@@ -155,7 +156,7 @@ def is_drained(cluster: Cluster, name: str, wanted: str) -> bool:
 
 
 def decide_until_it_ends(cluster: Cluster) -> set[str]:
-    """What may be in force then: what was acknowledged last, and what was asked for since."""
+    """Return what may then be in effect: the last acknowledged command, and any sent since."""
     acknowledged = {"before"}
     for number in range(DECISIONS_MAX):
         wanted = f"at the end of the disk {number}"
@@ -168,7 +169,7 @@ def decide_until_it_ends(cluster: Cluster) -> set[str]:
 
 
 def ended(cluster: Cluster) -> None:
-    """By itself, with a reason and what to do."""
+    """Check that the member exited by itself, with a reason and advice."""
     seat = cluster[SMALL]
     process, seat.process = seat.process, None
     assert process is not None
@@ -182,7 +183,7 @@ def ended(cluster: Cluster) -> None:
 
 
 def the_database_is_damaged(cluster: Cluster) -> None:
-    """It refuses to start, and what it advises is what helps; the others go on meanwhile."""
+    """The member refuses to start, and its advice works. The others continue meanwhile."""
     leader = cluster.leader()
     name = next(one for one in cluster.seats if one != leader)
     seat = cluster[name]

@@ -23,7 +23,7 @@ WWW = f"www.{ZONE}"
 
 
 class Scene:
-    """Two endpoints that live, published by whoever leads."""
+    """Two healthy endpoints, published by the current leader."""
 
     def __init__(self, cluster: Cluster, ground: BindGround) -> None:
         self.cluster, self.ground = cluster, ground
@@ -43,8 +43,10 @@ class Scene:
 def test_dns_stays_correct_across_leader_changes(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
-    """One cluster, since it is the processes that take the time. Each member has a key of its own
-    (`safety.md` 3.8)."""
+    """The steps share one cluster, because starting processes is slow.
+
+    Each member has its own key (`safety.md` 3.8).
+    """
     ground = BindGround(tmp_path, named, members=("m1", "m2", "m3"))
     scene = Scene(make_cluster(publisher=ground.toml, endpoints=2), ground)
     for name in scene.cluster.seats:
@@ -100,14 +102,14 @@ def took_until_dns_s(rows: list[dict[str, Any]]) -> float | None:
 
 
 def explain_what_an_earlier_leader_did(scene: Scene, heir: str, led_wall: float, term: int) -> None:
-    """The new leader asks the one that knows."""
+    """The new leader queries the member that made the change."""
     cluster = scene.cluster
 
     why: dict[str, Any] = {}
     changes: list[dict[str, Any]] = []
 
     def is_answered() -> bool:
-        """On a busy machine the other one may not answer in time."""
+        """On a busy machine, the other member may not respond in time."""
         why.update(plan_at(cluster, heir, led_wall))
         changes[:] = cluster.json(heir, "changes", "--since", "1h")
         return any(change["plan_id"] == why["plan_id"] is not None for change in changes)
@@ -122,7 +124,7 @@ def explain_what_an_earlier_leader_did(scene: Scene, heir: str, led_wall: float,
 
 
 def stand_still(scene: Scene) -> None:
-    """A leader that wakes up believing that it leads, and that both live, writes nothing."""
+    """A leader that resumes after a pause, with stale leadership and health, writes nothing."""
     cluster = scene.cluster
     leader = cluster.leader()
     cluster.send_signal(leader, signal.SIGSTOP)
@@ -140,7 +142,7 @@ def stand_still(scene: Scene) -> None:
 
 
 def order_at_a_follower(scene: Scene) -> None:
-    """An operator need not know who leads; and what was ordered outlives the leader."""
+    """An operator need not know the leader, and an override survives the leader's failure."""
     cluster = scene.cluster
     leader = cluster.leader()
     one, other = sorted(cluster.seats.keys() - {leader})
@@ -156,7 +158,7 @@ def order_at_a_follower(scene: Scene) -> None:
 
 
 def newest_is_applied(cluster: Cluster, name: str, *after: str) -> bool:
-    """Whether this member knows it; the leader tells the others a moment later."""
+    """Return whether this member knows the change; the leader informs the others a moment later."""
     (change, *_) = cluster.json(name, "changes")
     return (change["after"], change["state"]) == ([*after], "applied")
 
@@ -178,7 +180,7 @@ def die_all_at_once(scene: Scene) -> None:
 
 
 def lose_a_directory(scene: Scene, name: str) -> None:
-    """Its unit file still says -raft-bootstrap: it takes nothing, and says what to do."""
+    """Its unit still has -raft-bootstrap, but it takes over nothing, and prints what to do."""
     cluster, token, serial = scene.cluster, scene.token(), scene.ground.version()
     shutil.rmtree(cluster.directory / name)
     cluster.start(name, "-raft-bootstrap")

@@ -35,7 +35,9 @@ def pki(*words: str) -> None:
 
 
 def make_pki(directory: Path, *members: str, **hosts: str) -> dict[str, Path]:
-    """As the documentation says, in one command each. ``hosts``: where members are reached."""
+    """Create the certificates with the documented commands. ``hosts`` are the members'
+    addresses.
+    """
     pki("init", "-dir", str(directory))
     for name in members:
         pki(
@@ -52,7 +54,7 @@ def make_pki(directory: Path, *members: str, **hosts: str) -> dict[str, Path]:
 
 
 def greet(address: str, pair: Path, hello: Hello) -> HandshakeRefusal | Hello:
-    """What a member answers to whoever shows this certificate and says this."""
+    """Return a member's reply to a peer with this certificate and this handshake."""
     context = ssl.create_default_context(cafile=str(pair.parent / "ca.crt"))
     context.load_cert_chain(f"{pair}.crt", f"{pair}.key")
     host, _, port = address.rpartition(":")
@@ -72,7 +74,7 @@ def greet(address: str, pair: Path, hello: Hello) -> HandshakeRefusal | Hello:
 def test_tls_cluster_works_and_rejects_invalid_certificates(
     tmp_path: Path, make_cluster: MakeCluster
 ) -> None:
-    """One cluster, since it is the processes that take the time."""
+    """The steps share one cluster, because starting processes is slow."""
     cluster = make_cluster(endpoints=2)
     cluster.certificates = right = make_pki(tmp_path / "pki", "m1", "m2", "m3")
     cluster.form()
@@ -100,8 +102,10 @@ def test_tls_cluster_works_and_rejects_invalid_certificates(
 
 
 def under_siege(cluster: Cluster, pair: Path) -> None:
-    """Hundreds of connections that lead to nothing: the cluster decides on, and a member that was
-    away gets in. Whether the leader stays is not asked: a busy machine can depose it, too."""
+    """Despite hundreds of idle connections, the cluster commits and a restarted member rejoins.
+
+    The leader may change, because a busy machine can also depose it.
+    """
     leader = cluster.leader()
     away = next(name for name in cluster.seats if name != leader)
     ports = [int(cluster[name].address.rpartition(":")[2]) for name in (leader, away)]
@@ -132,7 +136,7 @@ def match_of(cluster: Cluster, name: str) -> int | None:
 
 
 def another_members_certificate(cluster: Cluster, right: dict[str, Path]) -> None:
-    """Of the right CA: found by its owner at the start, and by the others in the greeting."""
+    """A certificate from the right CA is detected by its owner at startup, and by its peers."""
     claims = Hello("m3", "m1", "", "ab", 1)
     answer = greet(cluster["m1"].address, right["m2"], claims)
     assert isinstance(answer, HandshakeRefusal)
@@ -148,7 +152,7 @@ def another_members_certificate(cluster: Cluster, right: dict[str, Path]) -> Non
 
 
 def without_certificate(cluster: Cluster) -> None:
-    """It runs, so to start it or to repair the network would not help."""
+    """The member is running, so advice to start it or to repair the network would not help."""
     del cluster.certificates["m3"]
     cluster.start("m3")
     cluster.wait_ready("m3")
@@ -161,7 +165,7 @@ def without_certificate(cluster: Cluster) -> None:
 
 
 def refused(cluster: Cluster, wrong: dict[str, Path], word: str) -> None:
-    """m3 starts with a pair that the others do not take; the others say so, and go on."""
+    """Start m3 with a certificate that the others reject; they report that, and continue."""
     if cluster["m3"].process is not None:
         assert cluster.stop("m3") == 0
     cluster.certificates = {**cluster.certificates, **wrong}
@@ -180,7 +184,7 @@ def refused(cluster: Cluster, wrong: dict[str, Path], word: str) -> None:
 
 
 def cured(cluster: Cluster, right: dict[str, Path]) -> None:
-    """With a new pair in place of the old one it takes part again, without a restart."""
+    """After its certificate is replaced, the member rejoins without a restart."""
     for suffix in ("crt", "key"):
         old = cluster.certificates["m3"].with_suffix(f".{suffix}")
         old.write_bytes(right["m3"].with_suffix(f".{suffix}").read_bytes())

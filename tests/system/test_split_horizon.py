@@ -126,7 +126,7 @@ def serve_views(server: Named) -> None:
 
 
 def answered(server: Named, view: str) -> set[str]:
-    """The last octets of www."""
+    """Return the last octets of www's addresses."""
     query = dns.message.make_query("www.example.org", "A")
     query.use_tsig(dns_key(VIEWS[view]))
     answer = dns.query.tcp(query, server.address[0], port=server.port, timeout=PATIENCE_S)

@@ -27,7 +27,7 @@ def stage(tmp_path: Path) -> Iterator[Stage]:
 
 
 def serve(stage: Stage, start: StartNamed) -> Named:
-    """A server that reads the zone files that dnslb writes, and is told to after each write."""
+    """Start a server that reads dnslb's zone files, and is reloaded after each write."""
     server = start(NamedZone("example.org", "", ""))
     file = server.directory / "example.org.db"
     file.unlink()
@@ -43,7 +43,7 @@ def serve(stage: Stage, start: StartNamed) -> Named:
 
 
 def served(server: Named) -> set[str]:
-    """The last octets that it answers for www."""
+    """Return the last octets of the addresses that the server returns for www."""
     query = dns.message.make_query("www.example.org", "A")
     answer = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=PATIENCE_S)
     return {r.to_text().rpartition(".")[2] for rrset in answer.answer for r in rrset}
@@ -60,7 +60,7 @@ def kinds(stage: Stage) -> list[str]:
 
 
 def lags(stage: Stage) -> list[tuple[str, bool, bool]]:
-    """Of the one zone: servers that do not answer as published, silent or not, overdue or not."""
+    """Return the zone's servers that do not serve the published records, for any reason."""
     (zone,) = stage.json("status")["zones"]
     return [(lag["server"], lag["silent"], lag["overdue"]) for lag in zone["lagging"]]
 
@@ -113,7 +113,7 @@ def test_a_server_that_is_down_delays_no_change_and_is_named_until_it_answers(
 
 
 def test_changes_go_out_while_a_server_never_answers(stage: Stage) -> None:
-    """Verification hangs; writing does not even notice."""
+    """Verification hangs, which does not affect writes."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as deaf:
         deaf.bind(("127.0.0.1", 0))
         stage.more = f'verify-servers = "127.0.0.1:{deaf.getsockname()[1]}"\n'
@@ -137,7 +137,7 @@ def test_change_stays_applied_without_verification_servers(stage: Stage) -> None
 
 
 def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: StartNamed) -> None:
-    """The primary has the change; what counts is what every server answers."""
+    """The primary has the change, but it is published only when every server returns it."""
     ground = BindGround(tmp_path, named)
     primaries = f'primaries port {ground.named.port} {{ 127.0.0.1 key "admin-key."; }};'
     options = f"{primaries} masterfile-format text;"

@@ -239,7 +239,7 @@ def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
 def test_route53_pools_fail_over_and_the_steering_records_stay(
     aws: MotoRoute53, pools: Pools, routing: str
 ) -> None:
-    """Follow the aliases in the stored records, because moto answers no DNS queries."""
+    """Follow the aliases in the stored records, because moto serves no DNS queries."""
     zone_id = aws.add_zone(ZONE)
     pools.run_with(f'provider = "route53"\nroute53-url = "{aws.url}"\n')
     batch = json.loads(ROUTE53_BATCHES[routing].replace("Z0EXAMPLE", zone_id))

@@ -25,7 +25,7 @@ def stage(tmp_path: Path) -> Iterator[Stage]:
 
 
 def serve(stage: Stage, start: StartNamed, options: str = "") -> Named:
-    """A server of the zone file, which is told of each write."""
+    """Start a server for the zone file, which is reloaded after each write."""
     server = start(NamedZone("example.org", options=options))
     file = server.directory / "example.org.db"
     file.write_text(stage.zone.read_text())
@@ -40,7 +40,7 @@ def serve(stage: Stage, start: StartNamed, options: str = "") -> Named:
 
 
 def served(server: Named, name: str = "www.example.org") -> set[str]:
-    """The last octets that it answers."""
+    """Return the last octets of the addresses that the server returns."""
     query = dns.message.make_query(name, "A")
     answer = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=PATIENCE_S)
     return {r.to_text().rpartition(".")[2] for rrset in answer.answer for r in rrset}
@@ -137,7 +137,7 @@ def test_hanging_reload_command_does_not_block_shutdown(stage: Stage) -> None:
 def test_broken_zone_file_raises_an_alert_without_verification_servers(
     stage: Stage, named: StartNamed
 ) -> None:
-    """No reload command, no `verify-servers`, and a line that somebody wrote by hand."""
+    """There is no reload command and no `verify-servers`, and a line was edited manually."""
     server = named(NamedZone("example.org"))
     stage.zone.write_text(f"{stage.zone.read_text()}shop IN A 192.0.2.300\n")
     stage.start()
@@ -160,7 +160,7 @@ def test_broken_zone_file_raises_an_alert_without_verification_servers(
 
 
 def rows(stage: Stage, kind: str) -> list[str]:
-    """The severities of the attention rows of this kind."""
+    """Return the severities of the alerts of this kind."""
     return [r["severity"] for r in stage.json("status")["attention"] if r["kind"] == kind]
 
 

@@ -27,8 +27,11 @@ def signed(days: int) -> str:
 
 
 class World:
-    """``parent``: what the servers of org say of the zone. ``elsewhere``: the addresses that
-    10.0.0.9 answers, ``resolved`` those that the resolver of this machine finds."""
+    """A zone's delegation.
+
+    ``parent`` is the response of the servers of org. ``elsewhere`` has the addresses that 10.0.0.9
+    returns, and ``resolved`` those that the local resolver finds.
+    """
 
     def __init__(self, *parent: str) -> None:
         self.parent = parent
@@ -98,7 +101,9 @@ async def test_zone_delegated_elsewhere_alerts_until_delegation_is_fixed(
 async def test_legitimate_other_name_servers_raise_no_alert(
     world: World, autojump_clock: MockClock, why: str
 ) -> None:
-    """Secondaries of a hidden primary; an inner zone of the same name; one that nobody knows."""
+    """These are a hidden primary's secondaries, an internal zone of that name, and an
+    unknown zone.
+    """
     if why == "same answer":
         world.elsewhere = NEW
     elif why == "resolver":

@@ -54,7 +54,7 @@ async def test_query_returns_records(nursery: trio.Nursery) -> None:
 
 
 async def test_responses_that_do_not_match_query_are_ignored(nursery: trio.Nursery) -> None:
-    """What a blind attacker could send before the server answers."""
+    """A blind attacker could send these before the server responds."""
     forged = (other_question, other_id, not_a_response, lambda _: b"", lambda wire: wire[:7])
     server = await Hostile(lambda wire: [*(f(wire) for f in forged), good(wire)]).start(nursery)
     assert await ask(server) == RECORDS
@@ -65,7 +65,7 @@ OTHER_KEY = TsigKey("a-key", "hmac-sha256", b"another secret")
 
 
 def signed(wire: bytes, key: TsigKey = KEY, rcode: int = 0) -> bytes:
-    """As a server that signs it with ``key``, with more than the answer in it."""
+    """Build a response that is signed with ``key``, and has additional records."""
     query = dns.message.from_wire(wire, keyring=dns_key(KEY))
     made = dns.message.make_response(query, our_payload=1232)
     made.flags |= dns.flags.AA

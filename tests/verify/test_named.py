@@ -26,7 +26,7 @@ OPEN = "allow-transfer { any; };"
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Lags are told at once: nobody waits for real seconds here."""
+    """Report lagging servers at once, so that no test waits for real seconds."""
     monkeypatch.setattr(propagation, "TOLD_AFTER_S", 0.0)
 
 
@@ -37,7 +37,7 @@ async def no_addresses(host: str) -> tuple[str, ...]:
 
 
 class Watching:
-    """A watch over real servers, and what it told."""
+    """A verifier for real servers, and its reports."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class Watching:
 
     @property
     def lagging(self) -> dict[str, str]:
-        """Server → what it says, as told last."""
+        """Return the latest report for each lagging server."""
         return {lag.server: lag.sentence for lag in (self.told[-1].lagging if self.told else ())}
 
     async def until(self, so: Callable[[], bool]) -> None:
@@ -85,7 +85,7 @@ def told_as(server: Named) -> str:
 
 
 def put(server: Named, *values: str, name: str = WWW) -> None:
-    """Somebody publishes these addresses there, at once."""
+    """Publish these addresses at the server externally."""
 
     def edit(update: dns.update.UpdateMessage) -> None:
         update.delete(f"{name}.", "A")
@@ -145,7 +145,7 @@ async def test_a_server_that_is_down_or_refuses_gives_no_answer(
 async def test_name_servers_and_addresses_are_discovered_from_primary(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
-    """``ns9`` is delegated to and has no address anywhere: left out, and told."""
+    """``ns9`` is in the delegation but has no address, so it is skipped and reported."""
     records = "www A 192.0.2.1\n@ NS ns9.example.net.\n"
     primary = named(NamedZone(ZONE, records))
     finder = ServerFinder(

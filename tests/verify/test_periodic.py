@@ -17,7 +17,7 @@ WWW = key().name
 
 
 class Records:
-    """What should stand. ``doubted``: zones that may have changed."""
+    """The expected records. ``doubted`` are the zones that may have changed."""
 
     def __init__(self, *names: str) -> None:
         self.known: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {
@@ -96,7 +96,9 @@ async def test_unresponsive_primary_is_reported(
 async def test_external_change_is_detected_within_seconds(
     nursery: trio.Nursery, standing: Records, autojump_clock: MockClock
 ) -> None:
-    """Where the provider cannot be asked that often. A server that lags costs it few readings."""
+    """This matters if the provider cannot be polled that often. A lagging server causes
+    few reads.
+    """
     stage = Stage(NS1, NS2)
     stage.servers.hold(NEW)
     patrol = PeriodicChecker(stage.watch, stage.servers, standing, FakeClock(), is_quick=True)

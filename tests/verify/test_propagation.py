@@ -168,7 +168,7 @@ async def test_newer_expected_rrset_replaces_older(
 async def test_in_flight_response_for_older_change_does_not_confirm_newer(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
-    """The server answers what was applied before: the same values, asked before they changed."""
+    """The response has the same values, but its query was sent before they changed again."""
     stage = start_stage(NS1)
     stage.servers.hold(NEW)
     stage.servers.delay_s[NS1] = 0.3
@@ -384,7 +384,7 @@ async def test_responding_secondary_determines_served_addresses(
 async def test_server_that_never_catches_up_is_overdue_despite_new_changes(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
-    """One that follows slowly is not."""
+    """A server that follows slowly is not overdue."""
     stage = start_stage(NS1, NS2, timeout_s=20)
     stage.servers.hold(OLD)
     overdue = set()

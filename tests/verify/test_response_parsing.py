@@ -20,7 +20,7 @@ def answered(*records: str, rcode: str = "NOERROR", aa: bool = True, rtype: str 
 def response(
     asked: Question, *records: str, rcode: str = "NOERROR", aa: bool = True
 ) -> DnsResponse:
-    """As a server with these records sends it."""
+    """Build the response of a server with these records."""
     request = DnsRequest(query(asked.name, asked.rtype, 7, asked.rclass))
     question = dns.message.from_wire(request.wire).question[0].to_text()
     text = f"id 7\nopcode QUERY\nrcode {rcode}\nflags QR {'AA' if aa else ''}\n;QUESTION\n"

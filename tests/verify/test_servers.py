@@ -25,7 +25,7 @@ PRIMARY = ("10.0.0.10", 5300)
 
 
 class Primary(DnsQueryClient):
-    """Answers by these records, name by name; whatever it has none for it refuses to tell."""
+    """A primary that serves these records, and refuses queries for any other name."""
 
     def __init__(self, records: Mapping[str, tuple[str, ...]]) -> None:
         super().__init__()
@@ -49,7 +49,7 @@ class Primary(DnsQueryClient):
 
 
 class Resolver:
-    """The system's, with what it knows; ``fails``: what it cannot look up now."""
+    """A fake system resolver. Lookups of the names in ``fails`` fail."""
 
     def __init__(self, fails: str = "", **known: tuple[str, ...]) -> None:
         self._known = {name.replace("_", "."): values for name, values in known.items()}
@@ -212,7 +212,7 @@ async def test_resolver_failure_is_not_treated_as_empty_result(
 
 
 class Here(DnsQueryClient):
-    """A server on this machine that says what it is."""
+    """A server on this machine that identifies itself."""
 
     def __init__(self, version: str) -> None:
         super().__init__()
@@ -250,7 +250,7 @@ async def test_a_server_that_is_on_this_machine_is_not_asked_twice() -> None:
 
 
 async def test_dnsmasq_on_this_machine_is_a_resolver() -> None:
-    """It forwards all questions, and answers as if it served the zone."""
+    """It forwards all queries, and responds as if it served the zone."""
     found = await guessing(Resolver(), Resolver(), "dnsmasq-2.90").find("example.org")
     assert found == ZoneServers(
         (), ("this machine (127.0.0.1) is a resolver, not an authoritative server",)

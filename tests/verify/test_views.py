@@ -35,8 +35,9 @@ OTHERS = TsigKey("others-key", "hmac-sha256", b"a secret that this server has no
 
 
 def serve_views(server: Named, **views: tuple[str, str | None]) -> NameServer:
-    """Gives the server these views: who sees each, and the address of www there; None: that view
-    has no such zone."""
+    """Configure these views: each one's clients, and its address of www, or None without
+    the zone.
+    """
     text = ""
     for view, (clients, address) in views.items():
         zone = ""
@@ -107,7 +108,7 @@ def is_signed(wire: bytes) -> bool:
 
 
 def plain(wire: bytes) -> bytes:
-    """A good answer of a server that has never heard of signatures."""
+    """Build a valid response from a server that does not support TSIG."""
     query = dns.message.from_wire(wire, keyring=False)
     query.tsig = None
     return good(query.to_wire())

@@ -403,7 +403,7 @@ def test_help_prints_usage(capsys: Captured) -> None:
 def test_an_option_without_a_value_means_its_default(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As in 0.2.0, for scripts that pass on an empty variable."""
+    """0.2.0 does the same, for scripts that pass on an empty variable."""
     monkeypatch.chdir(tmp_path)
     assert run(["pki", "init", "-dir=", "-days="]) == 0
     assert (tmp_path / "pki" / "ca.crt").exists()

@@ -38,7 +38,7 @@ window = "2m"
 
 
 def run(argv: Sequence[str], environ: dict[str, str]) -> int:
-    """Tries no endpoint: most of their addresses are examples."""
+    """Run the command without probing endpoints, since most of their addresses are examples."""
     return main.run([*argv, "--offline"], environ)
 
 
@@ -116,7 +116,7 @@ def configure(file: Path, *endpoints: str, more: str = "") -> list[str]:
 
 
 def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Captured) -> None:
-    """A dead one is a warning: scripts run this during a repair, too."""
+    """A failed endpoint is only a warning, because scripts also run this during a repair."""
     good, dead = f"http://127.0.0.1:{web.port}", f"tcp://127.0.0.2:{web.port}"
     argv = configure(file, good, dead, f"exec://127.0.0.1:{web.port}/bin/false")
     assert main.run(argv, {}) == 0
@@ -157,7 +157,7 @@ def test_only_a_sample_of_many_endpoints_is_probed(
 def test_probe_of_an_unresponsive_endpoint_times_out(
     file: Path, capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It takes the connection, and says nothing."""
+    """The endpoint accepts the connection, and sends nothing."""
     monkeypatch.setattr(endpoint_trial, "TRY_S_MAX", 0.2)
     # Loading the CA certificates could use up the time limit before the check starts.
     monkeypatch.setattr(TrustStore, "prepare", AsyncMock())

@@ -18,7 +18,7 @@ KUBECONFIG = "apiVersion: v1\nkind: Config\nclusters: []\ncontexts: []\nusers: [
 
 @pytest.fixture
 def problems(tmp_path: Path, capsys: Captured) -> Callable[..., list[str]]:
-    """What is an error beside a socket and a state directory that can be had."""
+    """Return the errors, given a usable socket path and state directory."""
 
     def check(*argv: str) -> list[str]:
         state = () if "-state-dir" in argv else ("-state-dir", str(tmp_path / "state"))

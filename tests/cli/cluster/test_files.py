@@ -40,7 +40,7 @@ raft-profile = "wan"
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Where a person makes a cluster, with the common configuration."""
+    """The directory in which the operator creates a cluster, with the shared configuration."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "keys").mkdir()
     (tmp_path / "keys/tsig.key").write_text(KEY)
@@ -260,7 +260,7 @@ def test_compose_overrides_top_level_keys_but_not_keys_in_tables() -> None:
 
 
 def refused(folder: Path, name: str, capsys: Captured) -> str:
-    """What is said, after nothing was changed."""
+    """Assert that nothing was changed, and return the error message."""
     before = contents(folder)
     capsys.readouterr()
     cluster("join", name, "-dir", "there", code=1)

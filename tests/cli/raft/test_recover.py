@@ -333,7 +333,7 @@ def test_full_disk_leaves_the_old_state_intact(raft_dir: Path) -> None:
 
 
 def state_of(raft_dir: Path, old: StoredMember) -> str:
-    """ "old" or "new"; anything else fails. A start finds a journal in both."""
+    """Return "old" or "new", and fail otherwise. In both cases a start must find a valid log."""
     stored = read(raft_dir)
     RaftLog(SqliteStore(raft_dir / "a")).close()
     if stored == old:

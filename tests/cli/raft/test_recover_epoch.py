@@ -52,7 +52,7 @@ class Zones:
 def test_the_epoch_is_above_every_marker_that_can_be_read(
     verb: Verb, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: ProviderError | None
 ) -> None:
-    """The wall clock may be behind the one that the old cluster was founded by."""
+    """The wall clock may be behind the one with which the old cluster was bootstrapped."""
     lbs = "".join(
         f'[lb."{name}"]\nendpoints = [{{ monitor = "http://127.0.0.1:80" }}]\n'
         for name in ("www.example.org", "api.example.org", "www.example.net", "www.example.com")

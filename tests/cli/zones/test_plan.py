@@ -14,7 +14,7 @@ from tests.doubles.operations import ep, lb, picture
 
 
 def seen(*states: str) -> Status:
-    """A living endpoint beside one that is up and counts as given."""
+    """Build a status with one healthy endpoint, and another that is up and counts as given."""
     others = [ep("tcp://192.0.2.2:80", counts_as=state) for state in states]
     return picture(lb("www.example.org", ep("tcp://192.0.2.1:80"), *others))
 

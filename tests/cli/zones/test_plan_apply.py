@@ -45,7 +45,7 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Daemon(Shown):
-    """Writes what is approved."""
+    """A fake daemon that writes whatever is approved."""
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         changes = tuple(
@@ -109,7 +109,7 @@ async def test_mismatched_plan_id_changes_nothing(tmp_path: Path) -> None:
 
 
 def test_plan_id_is_the_same_when_a_change_is_split_into_steps() -> None:
-    """It adds what may be added, and holds what would leave."""
+    """The daemon applies the additions, and holds the withdrawals."""
     whole = change(before=("192.0.2.1", "192.0.2.2"), after=("192.0.2.3",))
     first = replace(whole, after=("192.0.2.1", "192.0.2.2", "192.0.2.3"))
     held = replace(whole, state="held", before=first.after)
@@ -214,7 +214,7 @@ async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None
 def test_plan_comes_from_the_running_daemon_when_agents_are_remote(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """As where health agents of the Go program report to etcd."""
+    """This is the case when the Go program's health agents report to etcd."""
     began, ended = threading.Event(), threading.Event()
 
     async def serve() -> None:

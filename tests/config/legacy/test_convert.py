@@ -46,7 +46,7 @@ def values(text: str, owner_id: str | None = None) -> dict[str, Any]:
 def test_converted_file_and_warnings_match_the_golden_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
-    """Write it anew with WRITE_GOLDEN=1, and read its diff."""
+    """Regenerate the files with WRITE_GOLDEN=1, and review the diff."""
     monkeypatch.chdir(GOLDEN)
     assert run(["config", "convert", "dnslb.yaml"]) == 0
     shown = capsys.readouterr()
@@ -206,7 +206,9 @@ def test_commented_example_shows_how_to_keep_the_old_ttl() -> None:
 
 
 def test_instance_id_that_equals_an_agent_name_is_renamed() -> None:
-    """Or it would check by itself, and vote beside the healthagent of that name."""
+    """Otherwise it would run checks itself, and vote in addition to the healthagent of
+    that name.
+    """
     for agents in ("[a, fra-1]", "a fra-1", "fra-1"):
         done = converted(f"instance-identifier: fra-1 # here\nAgents: {agents}\n")
         assert tomllib.loads(done.toml)["instance-identifier"] == "dnslb-fra-1"
@@ -243,7 +245,7 @@ def test_explicit_owner_id_is_used() -> None:
 
 
 def test_flags_and_environment_of_the_go_program_need_no_conversion(tmp_path: Path) -> None:
-    """Those of its Helm chart, and an owner id."""
+    """These are the settings of its Helm chart, plus an owner ID."""
     argv = [
         *("-election", "k8s", "-debug", "-json-logging=true", "-instance-id", "dnslb-0"),
         *("-etcd", "http://healthd-etcd-0.healthd-etcd:2379"),

@@ -223,7 +223,7 @@ def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
 
 
 def test_go_helm_chart_arguments_load_with_the_migration_guide_flags() -> None:
-    """Its probe asks the pod's own address at port 8080."""
+    """The chart's probe requests the pod's own address at port 8080."""
     added = ("--listen 0.0.0.0", "--election k8s", "--owner-id")
     guide = (ROOT / "docs/migrating-from-go.md").read_text()
     assert [flag for flag in added if f"`{flag}`" not in guide] == []

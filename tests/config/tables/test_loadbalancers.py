@@ -514,7 +514,7 @@ SAMPLES_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, SAMPLES)]
     ),
 )
 def test_option_bounds_match_those_of_the_model(key: str) -> None:
-    """What the table accepts the model does not refuse, and the other way round."""
+    """The table and the model accept exactly the same values."""
     samples: list[tuple[str, object]] = [(str(n), n) for n in SAMPLES]
     if LB_KEYS[key].kind.word == "D":
         samples = [(f"{s:.3f}", s) for s in SAMPLES_S]

@@ -23,7 +23,7 @@ STATUS = picture(lb("a.example.org", ep("tcp://192.0.2.1:80")))
 
 
 class Daemon:
-    """What the handler is told, changed by the test."""
+    """The state that the handler reads, which the test changes."""
 
     def __init__(self) -> None:
         self.why_not: str | None = "the state is being read"

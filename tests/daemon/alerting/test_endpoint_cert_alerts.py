@@ -12,7 +12,7 @@ DAY_S = 86_400.0
 
 
 class Board:
-    """`dnslb.ports.Alerts`."""
+    """Implements `dnslb.ports.Alerts`."""
 
     def __init__(self) -> None:
         self.sentences: dict[str | None, str] = {}

@@ -53,7 +53,7 @@ def test_sync_of_one_zone_reports_only_that_zone() -> None:
 
 
 def test_error_of_another_name_is_not_given_as_reason() -> None:
-    """What one name is refused for does not hold up the others of its zone."""
+    """A refusal for one name does not block the other names in its zone."""
     waits = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
     answer = RespondToCommand(1, True, "forced down", lbs=(waits.name,), addresses=(A,))
 

@@ -26,7 +26,7 @@ SRV = "srv://_http._tcp.web.example"
 
 
 class Records:
-    """A resolver. What is a text fails."""
+    """A resolver in which a string entry makes the lookup fail."""
 
     def __init__(self) -> None:
         self.addresses: dict[str, tuple[str, ...] | str] = {}
@@ -46,7 +46,7 @@ class Records:
 
 
 class Stage:
-    """A discovery whose answers are in force at once."""
+    """A discovery whose results take effect at once."""
 
     def __init__(self, *places: str) -> None:
         self.records = Records()

@@ -57,7 +57,7 @@ async def deliver(config: NotifyConfig, message: Notification, wall: float = 101
 
 
 class Received:
-    """What a server got. ``answer``: the status and text for each body."""
+    """The requests that a server received. ``answer`` gives the status and text for each body."""
 
     def __init__(
         self, answer: Callable[[dict[str, object]], tuple[int, str]], retry_after: str = ""
@@ -111,7 +111,7 @@ def serving(server: socketserver.TCPServer) -> Iterator[int]:
 
 
 def test_signatures_are_those_of_standard_webhooks() -> None:
-    """With a value from its own tests."""
+    """The expected value is from the tests of Standard Webhooks."""
     config = NotifyConfig(webhook=Secret("https://a"), webhook_secret=Secret(f"whsec_{KEY}"))
     assert config.key is not None
     body = b'{"test": 2432232314}'
@@ -149,7 +149,7 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
 
 @pytest.mark.parametrize("url", ["", "https://[half", "https://a:b/", "https://", "x://a"])
 async def test_invalid_url_is_reported_as_unreachable(url: str) -> None:
-    """The file of a heartbeat can have anything by now."""
+    """The heartbeat's URL file may have been changed to anything since startup."""
     refused = await WebhookClient(url).ask("GET", 1010.0)
     assert refused is not None
     assert refused.why.startswith("cannot be reached (")
@@ -447,7 +447,7 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
 
 
 async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:
-    """An alert is one by its labels, and over once its end has come."""
+    """Alertmanager identifies an alert by its labels, and resolves it at its end time."""
     received = Received(lambda body: (200, ""))
     with served(received) as url:
         place = "http://alertmanager.example.org:9093/api/v2/alerts"
@@ -462,7 +462,7 @@ async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path
 
 
 class MailServer(socketserver.StreamRequestHandler):
-    """RFC 5321, as far as one letter needs it."""
+    """An SMTP server (RFC 5321) that can receive one message."""
 
     letters: list[str]
 

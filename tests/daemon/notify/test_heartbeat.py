@@ -25,8 +25,10 @@ def config(url: str) -> NotifyConfig:
 
 
 class Place:
-    """An instance and the service that it calls. ``works``: whether the controller makes steps;
-    ``refused``: what the service says."""
+    """An instance and the heartbeat service that it calls.
+
+    ``works`` is whether the controller makes progress, and ``refused`` is the service's error.
+    """
 
     def __init__(self) -> None:
         self.works = self.may_write = True

@@ -28,7 +28,7 @@ DOWN, SILENT = ("all-down", "www"), ("agent-silent", "fra-1")
 
 
 class Scene:
-    """Looks once a second, as the daemon does, and delivers each message unless ``broken``."""
+    """Polls once a second, as the daemon does, and delivers each message unless ``broken``."""
 
     def __init__(self, told: Iterable[Incident] = ()) -> None:
         self.mono = 1000.0
@@ -51,7 +51,7 @@ class Scene:
             del self.rows[key]
 
     def wait(self, seconds: float) -> list[str]:
-        """What people were told meanwhile."""
+        """Advance time, and return the notifications that were sent meanwhile."""
         before = len(self.messages)
         for _ in range(round(seconds)):
             self.mono += 1

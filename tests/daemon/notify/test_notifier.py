@@ -52,8 +52,9 @@ class Store:
 
 
 class Member:
-    """One instance, whose status has the alerts of ``alerts`` alone. ``error``: what the receiver
-    of messages says."""
+    """One instance, whose status has only ``alerts``. ``error`` is the notification receiver's
+    error.
+    """
 
     def __init__(self, store: Store, own: Store, leads: bool) -> None:
         self.leads = leads

@@ -105,7 +105,7 @@ async def test_older_marker_is_taken_with_new_epoch_flag(
 async def test_new_epoch_flag_raises_epoch_before_taking_newer_marker(
     epoch: int, term: int, known: bool
 ) -> None:
-    """The clock was behind when this cluster was founded. Taken is it under the next term."""
+    """The clock was behind when this cluster was bootstrapped. The next term takes the marker."""
     held = FencingToken("owner", epoch, term, "n0")
     marker, memory = Marker(held), Memory(*(["z"] if known else []))
     fence = EpochCheckingFence(marker, memory, new_epoch=True)
@@ -169,7 +169,7 @@ async def test_failure_to_record_taken_marker_is_a_temporary_error() -> None:
 async def test_marker_of_cloned_single_member_cluster_is_not_taken_over(
     held: FencingToken | None, taken: bool
 ) -> None:
-    """Its terms are as good as ours: each would take the zone from the other for ever."""
+    """Its terms are as valid as ours, so each would take the zone from the other forever."""
     marker, token = Marker(held), OURS._replace(term=9)
     fence = EpochCheckingFence(marker, Memory("z"), new_epoch=False, alone_since=lambda: 5)
     if taken:

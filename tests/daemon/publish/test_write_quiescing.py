@@ -66,7 +66,7 @@ async def test_a_write_that_takes_too_long_is_cut_off(autojump_clock: Clock) -> 
 
 
 async def stubborn(b: Bench, seconds: float) -> None:
-    """A write that heeds being cut off only once its provider lets it."""
+    """Start a write that ignores cancellation until its provider releases it."""
     with b.gate.write_scope(TOKEN, 100), trio.CancelScope(shield=True):
         await trio.sleep(seconds)
 

@@ -331,7 +331,7 @@ async def test_preparing_that_hangs_ends_as_temporary_since_nothing_was_sent(
 
 
 async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> None:
-    """However long the preparing took: it may have been done."""
+    """The write may have been applied, however long its preparation took."""
     async with bench(ScriptedProvider(prepare_s=PREPARE_S_MAX - 1, send_s=10_000)) as b:
         b.worker.apply_nowait(plan())
         await trio.sleep(PREPARE_S_MAX + SEND_S_MAX)

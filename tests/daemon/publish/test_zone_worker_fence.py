@@ -115,7 +115,7 @@ async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) ->
 
 
 async def test_pause_does_not_block_taking_marker(autojump_clock: MockClock) -> None:
-    """Who may write is not a change of what is published."""
+    """Taking the marker does not change what is published."""
     async with bench() as b:
         b.pauses[""] = Pause("", "kim", "a test", 0.0, None)
         b.worker.take_fence_nowait(lease().token)

@@ -25,7 +25,7 @@ AGED = picture(lb("www.example.org", ep("tcp://192.0.2.1:80")), revision=9)
 
 
 class Stage:
-    """A daemon that comes and goes, and a night in which the next thing happens at each pause."""
+    """A daemon that starts and stops, with a script that performs its next step at each pause."""
 
     def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch, daemons: ExitStack) -> None:
         self.path = path

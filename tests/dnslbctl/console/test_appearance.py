@@ -14,7 +14,7 @@ from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import WALL, change, ep, lb, picture
 
 CONTRAST_MIN = 4.5
-"""What the Web Content Accessibility Guidelines ask for text."""
+"""The contrast that the Web Content Accessibility Guidelines require for text."""
 
 
 def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon) -> None:

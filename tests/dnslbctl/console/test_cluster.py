@@ -29,7 +29,7 @@ from tests.system.test_raft_tls import make_pki, pki
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Three daemons that nothing is known to be a cluster yet but m1."""
+    """Three daemons, of which only m1 is a cluster member so far."""
     zones = tmp_path / "zones"
     zones.mkdir()
     (zones / "example.org.zone").write_text(ZONE)
@@ -50,7 +50,7 @@ def found(cluster: Cluster) -> None:
 
 
 def answer(cluster: Cluster) -> set[str]:
-    """The last octets of what the zone file answers for www."""
+    """Return the last octets of www's addresses in the zone file."""
     path = cluster.directory / "zones" / "example.org.zone"
     zone = dns.zone.from_file(str(path), origin="example.org.", relativize=False)
     rdataset = zone.get_rdataset("www.example.org.", dns.rdatatype.A)
@@ -66,7 +66,7 @@ def configuration_index(cluster: Cluster) -> str:
 
 
 async def until_index(hands: Hands, cluster: Cluster) -> None:
-    """The form has the index of the configuration that is in force."""
+    """Wait until the form has the index of the active configuration."""
     index = configuration_index(cluster)
     await hands.until(lambda: hands.form.query_one("#previous_index", Input).value == index)
 
@@ -146,7 +146,7 @@ def test_members_are_added_removed_and_leadership_is_transferred(cluster: Cluste
 
 
 async def decide_at_a_follower(hands: Hands, cluster: Cluster) -> None:
-    """What the leader holds is seen, understood and decided here."""
+    """View and decide the leader's held change at a follower."""
     await hands.until_shown("leader m1", "voters 3/3")
     assert not hands.console.picture.members[0]["self"]
     await hands.until(lambda: [m["reached"] for m in hands.console.picture.members] == [True] * 3)
@@ -196,7 +196,7 @@ def _published(hands: Hands) -> int:
 
 
 async def hang(hands: Hands, cluster: Cluster) -> None:
-    """The one that is watched stands still: its socket is there, and nothing comes out of it."""
+    """Pause the watched member, so that its socket exists but sends nothing."""
     cluster.send_signal("m2", signal.SIGSTOP)
     try:
         # Not in one piece on the screen where the path of its socket is long.
@@ -212,7 +212,7 @@ async def hang(hands: Hands, cluster: Cluster) -> None:
 
 
 async def lose_members(hands: Hands, cluster: Cluster) -> None:
-    """The leader dies, then another: what is left says so, and orders nothing."""
+    """Kill the leader and another member; the survivor reports that, and accepts no commands."""
     await in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
     await hands.until(lambda: "leader m2" in hands.text or "leader m3" in hands.text)
     await hands.until_shown("voters 2/3", "failure tolerance 0")
@@ -284,7 +284,7 @@ def tmux(tmp_path: Path, cluster: Cluster) -> Iterator[Tmux]:
 
 @pytest.mark.long
 def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Cluster) -> None:
-    """One after the other what test_incidents.py tries by itself."""
+    """It runs in sequence the incidents that test_incidents.py tests separately."""
     tmux.until_shown("UNVERIFIED", "leader m1 (here)", "voters 2/2", "no alerts")
     cluster.wait(lambda: answer(cluster) == {"1", "2", "3"})
 
@@ -337,7 +337,7 @@ def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Clus
 
 
 def come_back(tmux: Tmux, cluster: Cluster) -> None:
-    """The one that is watched dies, and returns."""
+    """Kill the watched member, and restart it."""
     cluster.stop("m1")
     tmux.until_shown("STALE", "NO CONNECTION", "‖ drained")
     tmux.keys("d")

@@ -118,7 +118,7 @@ def test_dns_server_outage_is_shown_with_repair_steps(live: Live, watch: Watch) 
 
 
 def add(tmux: Tmux, address: str) -> str:
-    """Fills in the form and orders it; how it was refused, if it was."""
+    """Fill in and submit the form, and return the refusal if there is one."""
     tmux.until_shown("Add voter")
     tmux.write("m4")
     tmux.keys("Tab")

@@ -20,7 +20,7 @@ from tests.doubles.operations import picture
 
 
 def counted(*others: bool | None, needs: tuple[Attention, ...] = ()) -> tuple[str, str]:
-    """The header's words and the pane's, with two more voters that stand like this."""
+    """Return the header's and the pane's text, with two more voters in these states."""
     here, *rest = RAFT.members[:3]
     voters = (here, *(replace(m, reached=r, lag=0) for m, r in zip(rest, others, strict=True)))
     cluster = replace(RAFT, members=voters)

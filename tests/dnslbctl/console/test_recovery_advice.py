@@ -140,7 +140,7 @@ def test_repair_steps_name_the_host_to_run_on(
 
 
 def test_suspect_agent_step_tests_endpoint_that_others_see_up() -> None:
-    """What a URL has in it is no command."""
+    """Nothing in a URL may be interpreted as a command."""
     picture = seen(row("warning", "agent-suspect", "fra-2"))
     balancer = picture.lbs["www.example.org"]
     for url, command in {
@@ -229,7 +229,7 @@ def test_repair_steps_for_lagging_name_server_include_dig(
 
 
 def test_unknown_alert_kind_gets_generic_repair_steps(daemon: Daemon) -> None:
-    """Also one of which the console knows nothing."""
+    """This includes a kind that the console does not know."""
     about = row("warning", "another-kind", "192.0.2.12")._replace(next="look at the cable")
     daemon.shown.show(replace(CROWD, attention=(about,)))
 

@@ -95,7 +95,7 @@ def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: P
 
 
 def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Path) -> None:
-    """And the orders go there, too."""
+    """Commands go to that member too."""
     (tmp_path / "b").mkdir()
     first = Member(tmp_path / "s", shown=Shown(CROWD, ENTRIES, RAFT))
     second = Member(tmp_path / "b" / "s", shown=Shown(CROWD, ENTRIES, RAFT))
@@ -119,7 +119,7 @@ def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Pa
 
 
 def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path) -> None:
-    """Also while nobody leads: then a picture of the cluster is wanted most."""
+    """Without a leader, the operator needs the cluster's status most."""
     leaderless = replace(RAFT, role="candidate", leader=None)
     member = Member(tmp_path / "s", shown=Shown(CROWD, ENTRIES, leaderless))
     with running(member):

@@ -35,7 +35,7 @@ SMALL, LARGE = (80, 24), (200, 60)
 
 
 def hold(hands: Hands, name: str) -> None:
-    """The screen as it is, against the golden one of this name."""
+    """Compare the current screen with the golden file of this name."""
     shown = "\n".join(hands.rows()) + "\n"
     path = GOLDEN / f"{name}.txt"
     if os.environ.get("DNSLB_GOLDEN") == "write":
@@ -182,7 +182,7 @@ def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
 def test_no_color_mode_renders_without_colour(
     daemon: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And what is bad stands out all the same."""
+    """Problems must stand out without colour."""
     monkeypatch.setenv("NO_COLOR", "1")
 
     async def hand(hands: Hands) -> None:
@@ -223,7 +223,7 @@ def test_paused_screen_matches_golden(daemon: Daemon) -> None:
 
 
 def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> None:
-    """Beside what else must not be overlooked."""
+    """They appear with the other information that must not be overlooked."""
     shop = CROWD.loadbalancers["shop.example.org"]
     dead = {"198.51.100.10": WALL - 671, "198.51.100.11": WALL - 2}
     lbs = {**CROWD.loadbalancers, shop.name: replace(shop, down_since=dead)}
@@ -272,7 +272,7 @@ def test_reopened_pane_never_shows_stale_content(
 
 
 def test_closed_write_gate_is_shown_only_on_leader(daemon: Daemon) -> None:
-    """A follower's own keeps nothing from DNS: the leader writes."""
+    """A follower's gate does not affect DNS, because only the leader writes."""
     daemon.shown.show(replace(CROWD, gate="no full round yet"))
     leads = daemon.shown.members
 

@@ -52,7 +52,9 @@ def seen(status: Status) -> ViewModel:
 
 
 def history(status: Status) -> RecentVotes:
-    """Three agents; the second endpoint died three minutes ago, and for one agent before."""
+    """Build a history in which the second endpoint failed three minutes ago, earlier for
+    one agent.
+    """
     recent, up, half = RecentVotes(), bytes([UP, UP]), bytes([UP, DOWN])
     for ago_s, votes in ((600, (up, up, up)), (420, (half, up, up)), (180, (half, half, half))):
         told = dict(zip(("a1", "a2", "a3"), votes, strict=True))

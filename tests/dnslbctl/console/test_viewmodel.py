@@ -43,7 +43,7 @@ def parsed(event: bytes) -> dict[str, Any]:
 
 
 def shown(found: ViewModel) -> object:
-    """All of it, what is made from it included."""
+    """Return the whole view model, including its derived values."""
     return (
         {name: (b.head, b.rows, b.ordered, b.urgency, b.up_count) for name, b in found.lbs.items()},
         [b.name for b in found.balancers()],
@@ -126,7 +126,7 @@ def test_apply_returns_the_parts_that_changed() -> None:
 
 
 def test_rows_are_read_by_the_names_of_their_fields() -> None:
-    """A newer daemon may tell more, and in another order."""
+    """A newer daemon may send more fields, and in another order."""
     assert EndpointRow._fields == WATCH_ROW
     status = picture(lb("a", ep("tcp://192.0.2.1:80", "down")))
     plain = ViewModel()
@@ -142,7 +142,7 @@ def test_rows_are_read_by_the_names_of_their_fields() -> None:
 
 
 def foretell(form: Any, found: ViewModel, status: Status) -> None:
-    """As the console asks the daemon."""
+    """Request a preview as the console does."""
     found.foretold = {
         preview_cache_key(orders): preview(status, *orders) for orders in commands_per_choice(form)
     }

@@ -25,7 +25,7 @@ GOLDEN = Path(__file__).with_name("golden")
 
 
 class Page(NamedTuple):
-    """``columns`` None: it is read by a program, not at a terminal."""
+    """A page of output. If ``columns`` is None, it goes to a pipe instead of a terminal."""
 
     scene: str
     line: str
@@ -80,7 +80,7 @@ PAGES = (
 
 
 class Journal:
-    """``rows``: what it says of availability."""
+    """A fake journal, which returns ``rows`` as the availability."""
 
     def __init__(self, rows: Sequence[messages.Availability]) -> None:
         self._rows = rows

@@ -44,7 +44,7 @@ from tests.doubles.operations import (
 
 AT = to_time(NOW.wall)
 FORCED = replace(ANSWERED, answered={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.9")})
-"""A person forced 192.0.2.9 up, which is dead."""
+"""The operator has forced 192.0.2.9 up, although it is down."""
 UNASKED = replace(ANSWERED, is_answered=False, unverified="-verify-servers is off")
 WIDE = Terminal(width=100, colour=False, unicode=True)
 
@@ -84,7 +84,7 @@ def test_headline_reflects_what_name_servers_serve(
 
 
 def test_down_addresses_still_served_are_reported_first() -> None:
-    """ns2 still answers the dead address of www, which was withdrawn; and nobody gets api."""
+    """ns2 still returns www's failed and withdrawn address, and api has no address."""
     www = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.2": WALL - 90})
     api = lb("api.example.org", ep("tcp://192.0.2.3:80"), down_since={"192.0.2.3": WALL - 30})
     both = {RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")}
@@ -151,7 +151,7 @@ def test_why_shows_each_vote_where_agents_differ() -> None:
 
 
 def test_control_characters_are_escaped_in_every_field() -> None:
-    """Every text of every answer is replaced by one that would clear the screen."""
+    """Every string in every response is replaced by one that would clear the screen."""
 
     def poisoned(value: Any, key: str = "") -> Any:
         if isinstance(value, dict):

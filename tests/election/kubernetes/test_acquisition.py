@@ -38,7 +38,7 @@ async def test_resigned_instance_yields_the_lease_and_competes_again_later(
 async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    """A person wrote the largest number there is."""
+    """The counter was manually set to its maximum."""
     server.put(ObjectKind.LEASE, "dnslb", "uid-1", {"leaseTransitions": 2**31 - 1})
     a = Member(server, "a")
     async with running(a):

@@ -224,7 +224,7 @@ async def test_a_config_map_that_is_too_large_is_refused(kube: Namespace) -> Non
 
 
 def lease(**said: object) -> bytes:
-    """A Lease as it should be, but for what is said."""
+    """Build a valid Lease, with the given differences."""
     metadata = {"name": NAME, "namespace": NAMESPACE, "uid": "u", "resourceVersion": "1"}
     for key in {*metadata} & {*said}:
         metadata[key] = str(said.pop(key))

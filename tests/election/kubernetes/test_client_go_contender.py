@@ -69,7 +69,7 @@ async def wait_for(what: Callable[[], bool]) -> None:
 
 
 async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(kube: Namespace) -> None:
-    """Released by either it is taken by the other; killed, it is waited for."""
+    """When either releases the Lease the other takes it; when either is killed, the other waits."""
     client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
     first = Go(kube, "first")
     await wait_for(first.has_led)

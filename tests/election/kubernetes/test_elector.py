@@ -289,7 +289,7 @@ async def test_instance_without_watch_permission_alerts_and_still_takes_over(
 async def test_random_faults_never_produce_two_lease_holders(
     server: MemoryServer, autojump_clock: MockClock, seed: int
 ) -> None:
-    """A few of the runs of the pure part, with the real elector around it."""
+    """These are a few of the simulation's runs, with the real elector around the state machine."""
     jitter = random.Random(seed)
     members = [Member(server, name, seed) for name in "abc"[: 2 + seed % 2]]
     async with running(*members):

@@ -103,7 +103,9 @@ def test_advice_for_an_unclaimed_state_follows_the_underlying_cause() -> None:
 
 
 async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: Path) -> None:
-    """As real calls raise it: nobody listens, no good token, no right."""
+    """The errors come from real calls: a refused connection, an invalid token, a missing
+    permission.
+    """
     async with serving(tmp_path) as world:
         found: dict[int | str, KubernetesError] = {}
         for status in (401, 403):

@@ -259,7 +259,7 @@ class TestHolding:
         assert one.next_call(at(3)) == Wait(1004.0)
 
     def test_restored_copy_of_our_old_lease_is_treated_as_foreign(self) -> None:
-        """A person brings an old copy of the Lease back while somebody else may write."""
+        """An operator restores an old copy of the Lease while another instance may write."""
         one = held()
         saved = write_of(one)
         one.on_failure(at(12))

@@ -56,7 +56,7 @@ ODD = {
 
 
 def put(world: World, transitions: int) -> None:
-    """Somebody else makes the Lease, or replaces it."""
+    """Create or replace the Lease externally."""
     objects, key = world.api.objects, (LEASES.name, NAMESPACE, NAME)
     document = {
         "kind": "Lease",
@@ -75,7 +75,7 @@ def put(world: World, transitions: int) -> None:
 async def test_idle_watch_stays_open_with_every_http_framing(
     tmp_path: Path, framing: Framing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Through a silence that is longer than a call may take, without another request."""
+    """It survives an idle period longer than a call's timeout, without another request."""
     monkeypatch.setattr(threads, "CALL_S_MAX", 0.5)
     async with serving(tmp_path) as world:
         client = world.client()

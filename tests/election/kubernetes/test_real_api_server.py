@@ -74,7 +74,7 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> No
 
 
 async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Namespace) -> None:
-    """Made for nobody, taken, released, taken at once; as this server writes what it was given."""
+    """The Lease is created without a holder, taken, released, and taken again at once."""
     timing = LeaseTiming(2, 1.5, 0.3)
     members = [Member(MemoryServer(), name, timing=timing, clock=Clock()) for name in "ab"]
     clients = [KubernetesClient(kube.name, connector(kube.kubeconfig())) for _ in members]

@@ -67,7 +67,7 @@ def stored(ground: Ground) -> Document:
 
 
 def edit(ground: Ground, **data: str) -> None:
-    """A person writes by hand."""
+    """Edit the object manually."""
     document = stored(ground)
     document["data"] = {**document["data"], **data}
     ground.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, document, 0)
@@ -100,7 +100,9 @@ async def test_instance_with_an_expired_lease_writes_nothing(
 
 
 async def test_a_new_holder_goes_on_from_the_newest_state(ground: Ground) -> None:
-    """Also where its watch has told it nothing yet: taking over means looking."""
+    """This also holds before its watch has delivered anything, because a takeover reads
+    the state.
+    """
     first, second = ground.holder("a"), ground.holder("b")
     async with running(first.store), running(second.store) as published:
         await first.take()
@@ -134,7 +136,9 @@ async def test_own_writes_are_not_republished_to_the_holder(ground: Ground) -> N
 
 
 async def test_a_former_holder_can_change_nothing(ground: Ground) -> None:
-    """It believes in its lease still: its clock stood, or it was cut off."""
+    """It still believes that it holds the lease, because its clock stopped or it was
+    partitioned.
+    """
     former, now = ground.holder("a"), ground.holder("b")
     async with running(former.store), running(now.store):
         await former.take()
@@ -203,7 +207,9 @@ async def test_recreated_lease_raises_the_epoch_and_the_same_lease_keeps_it(grou
 
 
 async def test_a_new_epoch_is_newer_than_any_marker_of_ours(ground: Ground) -> None:
-    """As raft or a singleton on a clock that was ahead left it; read when one is minted alone."""
+    """Raft or a singleton whose clock was ahead may have left one. Only creating an epoch
+    reads it.
+    """
     holder = ground.holder("a")
     async with running(holder.store):
         ground.newest_epoch = int(ground.clock.now().wall) + 7000
@@ -404,7 +410,7 @@ def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
 async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
     ground: Ground,
 ) -> None:
-    """It is packed then, which releases refuse that do not know it, and plain again later."""
+    """Releases that do not know the packed format refuse it, so it is used only while needed."""
     record = all_withdrawn(4_000)
     guard = replace(record.guard, flaps={m: Flaps(3, None, 12.0) for m in record.guard.flaps})
     record = replace(record, guard=guard)

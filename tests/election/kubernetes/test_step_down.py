@@ -89,7 +89,7 @@ class TestGivingUp:
         assert write(one, 3, "release").existing == answered(one, next_call, 3)
 
     def test_instance_competes_for_a_new_term_after_the_resignation_back_off(self) -> None:
-        """What could not be released is not gone on with: the term that was given up is over."""
+        """Even if the Lease could not be released, the term that was given up is over."""
         one = held()
         one.give_up(1012.0)
         assert one.next_call(at(11)) == Wait(1012.0)

@@ -19,7 +19,7 @@ from tests.system.kube_namespace import Namespace
 
 
 def put(world: World, resource: Resource, **said: object) -> None:
-    """Somebody else makes the object, or replaces it."""
+    """Create or replace the object externally."""
     objects = world.api.objects
     key = (resource.name, NAMESPACE, NAME)
     document: Document = {
@@ -159,7 +159,7 @@ async def test_a_connection_that_breaks_lists_again(tmp_path: Path) -> None:
 
 
 async def test_watch_fails_when_the_server_is_gone(tmp_path: Path) -> None:
-    """Whoever follows has to know: what they saw last may be old."""
+    """The watcher must learn that its last state may be stale."""
     async with serving(tmp_path) as world, world.client().watch(ObjectKind.LEASE, NAME) as changes:
         assert await anext(changes) is None
         await following_in_vain(world, changes)
@@ -197,7 +197,7 @@ async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path
 
 
 async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) -> None:
-    """More of them, one after the other, than there is room for at once."""
+    """The test abandons more watches, one after the other, than may be open at once."""
     async with serving(tmp_path) as world:
         client = world.client()
         rounds = WATCHES_MAX * 2

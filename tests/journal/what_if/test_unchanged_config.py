@@ -73,7 +73,9 @@ def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
 
 @pytest.mark.parametrize("drift", ["restore", "report"])
 def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift) -> None:
-    """With the same configuration it is put right again, with another one only if that says so."""
+    """The same configuration repairs it again; another one does so only if its policy
+    requires it.
+    """
     name, hosts = NAMES[0], HOSTS[NAMES[0]]
     world = World(settings(balancer(name, *hosts)))
     record(world, tmp_path, "0").start()
@@ -106,7 +108,7 @@ def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) ->
 
 
 def change(wall: float, before: str, after: str) -> ChangeView:
-    """Addresses as letters."""
+    """Build a change with addresses as letters."""
     return ChangeView(
         "id",
         "example.org",

@@ -63,7 +63,7 @@ def run(tmp_path, world, monkeypatch, capsys):
 
 
 def test_replay_with_same_configuration_yields_same_changes(tmp_path, world, run) -> None:
-    """Whatever became of the process, of its lease and of the answers of the DNS server."""
+    """This holds despite restarts, lease changes and DNS server errors."""
     began_wall = world.now.wall
     directory = tmp_path / "state" / DIRECTORY
     last = have_trouble(world, directory, 35, 6)
@@ -110,7 +110,7 @@ def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:
 
 
 class Impatient(Controller):
-    """Wants to be woken again and again, sooner than a wall clock can tell."""
+    """Requests wake-ups at intervals below the wall clock's resolution."""
 
     def deadline(self):
         assert self.status is not None

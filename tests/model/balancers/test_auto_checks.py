@@ -34,12 +34,12 @@ ELSEWHERE = (
 REFUSED = "connection refused"
 NO_SITE = "it shows the first page of a new web server"
 UNMATCHED = "the answer does not match the expression"
-"""What agents of 0.2.0 say."""
+"""The message that agents of 0.2.0 send."""
 SELF_SIGNED = "certificate: it is self-signed, not issued by our CA"
 
 
 def seen(**answers: tuple[str, str]) -> list[DetectionResult]:
-    """``a=(https, http)``: what agents say of the questions; a bare number is a status code."""
+    """Build the agents' results from ``a=(https, http)``. A bare number is a status code."""
     servers = [template_endpoint(NAME, f"192.0.2.{i}") for i, _ in enumerate(answers, 1)]
     told = [message for pair in answers.values() for message in pair]
     told = [f"status code is `{one}`" if one.isdigit() else one for one in told]

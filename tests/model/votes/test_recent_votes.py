@@ -13,7 +13,7 @@ MONITORS = MonitorList((FIRST, SECOND))
 
 
 def told(*minutes: dict[str, bytes], start: float = HOUR) -> RecentVotes:
-    """One set of votes at the begin of each minute."""
+    """Report one set of votes at the start of each minute."""
     recent = RecentVotes()
     for number, votes in enumerate(minutes):
         recent = recent.with_votes(votes, MONITORS, start + 60 * number)

@@ -15,7 +15,7 @@ A, B, C = ALL[:3]
 
 
 class Name:
-    """A followed name: each of `after` is asked for at once."""
+    """A watched name, which is resolved at once for each result in `after`."""
 
     def __init__(self, clock: MockClock, *known: str) -> None:
         self._clock = clock

@@ -145,7 +145,7 @@ async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) 
 
 
 def answer(wire: bytes, *records: str, rcode: int = 0, flags: int = 0) -> bytes:
-    """``records``: of the name that was asked for."""
+    """Build a response with ``records`` for the queried name."""
     reply = dns.message.make_response(dns.message.from_wire(wire))
     reply.set_rcode(dns.rcode.Rcode(rcode))
     reply.flags |= flags

@@ -73,7 +73,7 @@ async def ask(server: Named, request: DnsRequest) -> bytes:
 
 
 def by_dnspython(wire: bytes, request: DnsRequest, key: TsigKey | None = None) -> DnsResponse:
-    """Raises its errors."""
+    """Parse a message with dnspython, and let its errors propagate."""
     keyring = {dns_key(key).name: dns_key(key)} if key else {}
     message = dns.message.from_wire(wire, keyring=keyring, request_mac=request.mac)
     sections = (

@@ -114,8 +114,7 @@ OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
 
 
 class Server:
-    """Answers each request with the next of ``answers``, whatever it is, and closes the connection
-    when none is left."""
+    """Responds to each request with the next of ``answers``, and closes when none is left."""
 
     def __init__(self, *answers: bytes) -> None:
         self.answers = list(answers)
@@ -170,7 +169,7 @@ async def test_client_reuses_connection_without_redirects_or_compression(
 
 
 async def test_response_is_freed_without_garbage_collection(nursery: trio.Nursery) -> None:
-    """It is set to run rarely in the daemon, and answers can have megabytes."""
+    """The daemon runs the garbage collector rarely, and responses can have megabytes."""
     url, client = await Server(OK).start(nursery), HttpClient()
     gc.disable()
     try:

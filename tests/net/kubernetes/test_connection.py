@@ -66,7 +66,9 @@ async def test_in_a_pod_its_service_account_is_used(
 async def test_a_token_that_was_replaced_is_read_again_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The package alone would go on with the old one for a minute: longer than a lease."""
+    """The package alone would keep using the old token for a minute, which is longer than
+    a lease.
+    """
     async with serving(tmp_path) as world:
         client, directory = in_cluster(world, monkeypatch)
         made = await client.create(ObjectKind.LEASE, NAME, {})
@@ -136,7 +138,7 @@ async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: P
 async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As Amazon EKS makes them. From Python 3.13 on, urllib3 refuses them by itself."""
+    """Amazon EKS issues such CAs. From Python 3.13 on, urllib3 rejects them by default."""
     from urllib3.util import ssl_
 
     monkeypatch.setattr(ssl_, "sys", SimpleNamespace(version_info=(3, 13)))

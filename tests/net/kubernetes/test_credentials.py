@@ -138,7 +138,7 @@ async def test_client_certificate_is_used_with_a_warning_if_the_plugin_fails(
 
 
 async def expiring(world: World, directory: Path) -> tuple[KubernetesClient, Path]:
-    """Its token has expired already, so the plug-in is asked for each request."""
+    """Its token has already expired, so the plugin runs for each request."""
     world.api.allow("first", "robot")
     answer = directory / "credential.json"
     expired = datetime.now(UTC) - timedelta(days=1)
@@ -176,7 +176,7 @@ async def test_plugin_failure_during_refresh_is_reported_without_secrets(
 
 
 async def test_auth_provider_refresh_exception_becomes_a_readable_error(tmp_path: Path) -> None:
-    """The way of `auth-provider`: what goes wrong there is raised, not logged."""
+    """With `auth-provider`, the package raises errors instead of logging them."""
     async with serving(tmp_path) as world:
         world.api.allow("first", "robot")
         answer = tmp_path / "token.json"

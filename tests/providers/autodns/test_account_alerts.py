@@ -20,7 +20,7 @@ NAMES = frozenset({WWW})
 
 
 class Board:
-    """`dnslb.ports.Alerts`: kind → severity, sentence and next step."""
+    """Implements `dnslb.ports.Alerts`, and keeps each kind's severity, text and next step."""
 
     def __init__(self) -> None:
         self.rows: dict[str, tuple[Severity, str, str]] = {}
@@ -43,7 +43,7 @@ class Board:
 
 @pytest.fixture
 async def board(stage: Stage, nursery: trio.Nursery) -> Board:
-    """The rows of the stage's provider, which runs."""
+    """The alerts of the running provider."""
     board = Board()
     stage.provider = stage.make(clock=FakeClock(wall_at=WALL_AT), password=lambda: PASSWORD)
     nursery.start_soon(stage.provider.run, board)

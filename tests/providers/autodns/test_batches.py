@@ -35,7 +35,7 @@ NEWER = TOKEN._replace(term=2)
 
 @dataclass
 class News:
-    """`dnslb.ports.ZoneChangeListener`."""
+    """Implements `dnslb.ports.ZoneChangeListener`."""
 
     names: Collection[str]
     heard: list[str] = field(default_factory=list)
@@ -76,7 +76,7 @@ class Hoster:
     async def write(
         self, *zones: str, token: FencingToken = TOKEN
     ) -> dict[str, WriteReceipt | ProviderError]:
-        """All at once, as the workers of these zones do."""
+        """Write all zones concurrently, as their workers do."""
         results: dict[str, WriteReceipt | ProviderError] = {}
 
         async def write_one(zone: str) -> None:
@@ -100,7 +100,9 @@ class Hoster:
 
     @property
     def calls(self) -> list[str]:
-        """What was sent: ``GET``, ``PATCH``, or how many zones one call changed."""
+        """Return the calls as ``GET``, ``PATCH``, or the number of zones that a bulk call
+        changed.
+        """
         return [
             str(len(seen.body["objects"])) if seen.path == "/bulk/zone" else seen.method
             for seen in self.api.seen
@@ -443,7 +445,7 @@ async def test_foreign_marker_blocks_only_its_own_zone(hoster: Hoster) -> None:
 
 
 async def test_concurrent_first_marker_is_detected_on_next_read(hoster: Hoster) -> None:
-    """Where there was none, both write theirs: the reading afterwards tells."""
+    """If there was no marker, both write their own, and the following read reveals that."""
     for zone in hoster.zones:
         hoster.api.zones.records(zone).pop()
 
@@ -463,7 +465,7 @@ async def test_concurrent_first_marker_is_detected_on_next_read(hoster: Hoster) 
 
 
 async def compare(hoster: Hoster) -> dict[str, set[str]]:
-    """As the daemon does from time to time: what it is told to stand at each name."""
+    """Read each name, as the daemon's periodic comparison does."""
     found = {}
     for zone in hoster.zones:
         name = f"www.{zone}"
@@ -512,7 +514,7 @@ async def test_change_missing_from_listing_is_detected_within_an_hour(hoster: Ho
 
 
 async def test_a_zone_that_changed_as_it_was_read_is_read_once_more(hoster: Hoster) -> None:
-    """Instants are in whole seconds: a later change in the same one would not show."""
+    """Timestamps are in whole seconds, so a later change in the same second would be missed."""
     changed = hoster.zones[2]
     zone = hoster.api.zones.by_key[changed, "a.ns14.net"]
     zone["updated"] = f"{datetime.fromtimestamp(time.time(), UTC):%Y-%m-%dT%H:%M:%S}.000+0000"

@@ -98,7 +98,7 @@ async def test_a_changed_password_is_used_after_a_reload(stage: Stage) -> None:
 
 
 async def test_changed_password_file_is_picked_up_without_reload(stage: Stage) -> None:
-    """Also if the file changes some time after the password at AutoDNS."""
+    """This also holds if the file changes some time after the password at AutoDNS."""
     word, board, touched = ["old"], Board(), trio.Event()
 
     class News:

@@ -25,7 +25,7 @@ WANTED = a(WWW, "192.0.2.1")
 
 
 async def test_single_process_never_hits_the_rate_limit(stage: Stage) -> None:
-    """The stand-in counts by the documented limit, whatever happens at once."""
+    """The double enforces the documented limit, across all concurrent calls."""
     zones = [f"zone{n}.example" for n in range(8)]
     for zone in zones:
         stage.api.zones.add(zone)
@@ -172,7 +172,7 @@ async def test_a_redirection_is_not_followed(stage: Stage) -> None:
 async def test_proxy_refusal_is_attributed_to_the_proxy(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The stand-in opens no tunnel."""
+    """The double opens no tunnel."""
     monkeypatch.setenv("https_proxy", stage.api.url)
     provider = stage.make(url="https://autodns.test/v1")
     with pytest.raises(ProviderTemporary, match=r"the proxy returned .*; check that the proxy"):
@@ -303,7 +303,7 @@ async def test_cancelled_write_leaves_zone_consistent_and_releases_its_permit(
 
 @pytest.mark.parametrize("seed", range(6))
 async def test_zone_converges_despite_random_faults(stage: Stage, seed: int) -> None:
-    """429, 502, resets, slow answers, before and after the deed: then what was wanted stands."""
+    """The faults are 429, 502, resets and slow responses, before and after a change is applied."""
     luck = random.Random(seed)
     others = [r for r in stage.api.zones.records(ZONE) if r.get("name") != "www"]
     for _ in range(25):

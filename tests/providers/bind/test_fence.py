@@ -48,13 +48,13 @@ FOREIGN = FencingToken("theirs", 9, 9, "their-nonce")
 
 
 async def markers(server: Named) -> list[str]:
-    """What stands at the marker, of any type but signatures."""
+    """Return the records at the marker's name, of any type except signatures."""
     found = (line for line in await records(server) if line.startswith(f"{MARKER}. "))
     return [" ".join(line.split()[3:]) for line in found if " RRSIG " not in line]
 
 
 async def ask(server: Named, wire: bytes) -> bytes:
-    """What ``server`` answers, with its length before it."""
+    """Return the server's length-prefixed response."""
     async with await trio.open_tcp_stream(*server.address) as upstream:
         await upstream.send_all(len(wire).to_bytes(2, "big") + wire)
         return bytes(await upstream.receive_some())
@@ -65,7 +65,7 @@ async def forward(server: Named, stream: trio.abc.Stream, wire: bytes) -> None:
 
 
 def is_change(wire: bytes) -> bool:
-    """Whether it is an update that is more than prerequisites."""
+    """Return whether the message is an update with more than prerequisites."""
     return wire[2] >> 3 & 15 == 5 and wire[8:10] != b"\0\0"
 
 
@@ -165,7 +165,7 @@ Deed = Callable[[], Awaitable[None]]
 
 
 def gatecrash(fence: Fence, deed: Deed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Lets ``deed`` happen between what ``fence`` reads and what it writes, the long way."""
+    """Run ``deed`` between the fence's read and its write."""
     assert isinstance(fence, Rfc2136Fence)
 
     async def not_at_once(*_: object) -> None:
@@ -202,7 +202,9 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
 async def test_marker_changed_between_query_and_update_is_reevaluated(
     nursery: trio.Nursery, named: StartNamed, rival: FencingToken
 ) -> None:
-    """Somebody takes it between the query and the update: the new one is judged as well."""
+    """Another writer takes it between the query and the update, so the new marker is
+    evaluated too.
+    """
     server, deeds = named(NamedZone(ZONE)), 0
 
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
@@ -248,7 +250,7 @@ BOTH = frozenset(TAKE.names)
 async def test_records_are_read_along_with_the_marker(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
-    """Once, for the names that were asked for, and not if that is long ago."""
+    """They are used once, only for the requested names, and only while they are recent."""
     server = named(NamedZone(ZONE, "www A 192.0.2.1\nwww A 192.0.2.2\napi AAAA 2001:db8::1\n"))
 
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
@@ -273,7 +275,7 @@ async def test_records_are_read_along_with_the_marker(
 
 
 async def test_take_does_not_prefetch_wildcard_or_child_zone_answers(named: StartNamed) -> None:
-    """A wildcard answers for one name, another zone has the other one."""
+    """A wildcard covers one name, and the other is in another zone."""
     server = named(NamedZone(ZONE, "* A 192.0.2.7\n"), NamedZone(API, "@ A 192.0.2.8\n"))
     async with provider_on(server) as provider:
         await fence_of(provider).take(ZONE, TOKEN, TAKE)
@@ -358,7 +360,7 @@ async def test_marker_in_inline_signed_zone_is_never_read_stale(named: StartName
 async def test_lost_response_to_marker_update_has_unknown_outcome(
     mock_time: None, nursery: trio.Nursery, named: StartNamed
 ) -> None:
-    """The answer to the marker's update is lost between named and us; named has carried it out."""
+    """named applies the marker's update, but its response is lost."""
     server = named(NamedZone(ZONE))
 
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:

@@ -30,7 +30,7 @@ Rival = Literal["successor", "next epoch", "stranger", "reset"]
 
 @dataclass
 class Run:
-    """One of them: what is drawn from ``luck`` makes it what it is."""
+    """One run, determined by the random numbers from ``luck``."""
 
     luck: random.Random
     server: Named
@@ -68,8 +68,11 @@ class Run:
             await prepared.aclose()
 
     async def race(self, stale: Plan) -> FencingToken:
-        """Write and take-over at the same instant: one comes first, and only then is the write
-        done. What the new holder reads is what stays."""
+        """Write and take over at the same instant.
+
+        The write is applied only if it comes first, and what the new holder reads does not change
+        afterwards.
+        """
         prepared = await self.old.prepare(stale, self.token)
         held, done = self.successor, False
 

@@ -74,7 +74,7 @@ SUB = "www.sub A 192.0.2.5\n"
 async def test_name_moved_to_another_zone_does_not_block_other_names(
     named: StartNamed, records: str, scan: bool
 ) -> None:
-    """BIND would take the address of such a name, and then not answer with it."""
+    """BIND would accept an address for such a name, but never serve it."""
     more = tuple(f"n{i}.{ZONE}" for i in range(TRANSFER_NAMES_MIN)) if scan else ()
     zones = [NamedZone(ZONE, "www A 192.0.2.1\n" + records)]
     gone = BELOW

@@ -43,7 +43,7 @@ WWW_RECORD = "www A 192.0.2.1\n"
 
 
 def blind_plan(zone: str = ZONE, after: RRset = AFTER, before: RRset | None = BEFORE) -> Plan:
-    """Made without a look at the zone."""
+    """Build a plan without reading the zone."""
     change = Change(after.key, before, after, "a test", "health")
     return Plan(zone, (change,), TOKEN.term)
 
@@ -64,7 +64,7 @@ async def assert_refused(
 
 @pytest.fixture(params=["rehearsed", "hurried"])
 def manner(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A write that goes out without a rehearsal ends in the same errors."""
+    """A write that is sent without a trial update fails with the same errors."""
     hurried = request.param == "hurried"
     monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if hurried else 0.0)
 
@@ -171,7 +171,7 @@ async def test_zone_frozen_after_prepare_suggests_rndc_thaw(named: StartNamed) -
 
 @pytest.mark.usefixtures("manner")
 async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(named: StartNamed) -> None:
-    """A refusal, so that the name is found out and the others of its zone go on."""
+    """It is a refusal, so that the name is quarantined and the others in its zone continue."""
     server = named(NamedZone(ZONE, WWW_RECORD))
     many = a(WWW, *(f"10.0.0.{i}" for i in range(101)))
     async with provider_on(server, takes=TOKEN) as provider:
@@ -183,7 +183,7 @@ async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(named: 
 
 @pytest.mark.usefixtures("manner")
 async def test_notzone_error_says_the_name_is_outside_the_zone(named: StartNamed) -> None:
-    """No plan can hold one; should the zone be cut otherwise some day, this is what is said."""
+    """No plan can contain such a name today, but a changed zone cut could cause this error."""
     server = named(NamedZone(ZONE))
     link = DnsServerClient(PrimaryServer(*server.address, KEY))
     update = DynamicUpdate(ZONE)

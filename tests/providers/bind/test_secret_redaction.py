@@ -25,14 +25,14 @@ WRONG = TsigKey("dnslb-key", ALGORITHM, SECRET)
 
 
 def assert_silent(text: str, secret: bytes = SECRET) -> None:
-    """In none of the forms in which it could be shown."""
+    """Assert that the text contains the secret in none of its encodings."""
     forms = [base64.b64encode(secret).decode(), repr(secret)[2:-1], secret.hex()]
     forms += [form[:8] for form in forms]
     assert [form for form in forms if form in text] == []
 
 
 def shown(error: BaseException) -> str:
-    """All that a traceback tells, with the values of all variables."""
+    """Return a full traceback, with the values of all variables."""
     told = traceback.TracebackException.from_exception(error, capture_locals=True)
     return "".join(told.format())
 

@@ -22,13 +22,13 @@ Servers = tuple[Named, Named]
 
 @pytest.fixture
 def servers(named: StartNamed) -> Servers:
-    """With different records."""
+    """Two servers with different records."""
     return named(NamedZone(ZONE, "www A 192.0.2.1\n")), named(NamedZone(ZONE, "www A 192.0.2.9\n"))
 
 
 @pytest.fixture
 async def moving(servers: Servers) -> AsyncIterator[Rfc2136Provider]:
-    """At the first one, whose marker it holds."""
+    """A provider for the first server, whose marker it holds."""
 
     provider = Rfc2136Provider(servers[0].address, KEY, TOKEN.owner_id)
     assert provider.fence is not None
@@ -66,7 +66,7 @@ async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
 
 
 async def test_rejected_key_is_reread_from_its_file(named: StartNamed, tmp_path: Path) -> None:
-    """`named` has another one since its restart."""
+    """`named` has had another key since its restart."""
     server, file = named(NamedZone(ZONE, "www A 192.0.2.1\n")), tmp_path / "key"
     old = replace(KEY, secret=b"the secret before")
 

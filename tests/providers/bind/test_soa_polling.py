@@ -50,7 +50,7 @@ APEX = encode_name(ZONE)
 
 
 class News:
-    """`dnslb.ports.ZoneChangeListener`."""
+    """Implements `dnslb.ports.ZoneChangeListener`."""
 
     def __init__(self) -> None:
         self.told: list[str] = []
@@ -68,7 +68,7 @@ class News:
         self.silence = error
 
     async def several_rounds(self) -> list[str]:
-        """What was told since the last time, these rounds included."""
+        """Run several rounds, and return the notifications since the last call."""
         end = self.rounds + 5
         while self.rounds < end:  # noqa: ASYNC110  # the provider tells nobody else
             await trio.sleep(0.01)
@@ -137,8 +137,9 @@ async def test_zone_removed_from_the_server_is_reported(named: StartNamed) -> No
 async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
     named: StartNamed,
 ) -> None:
-    """Nothing is known then, and a person is told. What changed meanwhile is told when it is
-    back."""
+    """The state is then unknown, and an alert fires. Changes are reported when the server
+    recovers.
+    """
     server, news = named(NamedZone(ZONE)), News()
     async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, news)
@@ -208,8 +209,10 @@ async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.
 
 
 def noted(*steps: tuple[int, int, int]) -> list[bool]:
-    """For each (serial, our updates before the question, our updates when it was answered):
-    whether somebody else changed the zone."""
+    """Return for each poll whether another writer changed the zone.
+
+    A poll is (serial, our updates before the query, our updates at its response).
+    """
     zone, found = WatchedZone(APEX, (WWW,)), []
     for serial, before, now in steps:
         zone.record_poll(WWW, SoaPollResult(APEX, serial), before, now)

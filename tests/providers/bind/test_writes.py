@@ -122,7 +122,7 @@ async def test_a_write_is_sent_once(named: StartNamed) -> None:
 
 
 async def test_cname_added_after_prepare_is_a_conflict(named: StartNamed) -> None:
-    """BIND would answer NOERROR and add nothing."""
+    """BIND would return NOERROR and add nothing."""
     server = named(NamedZone(ZONE))
     async with provider_on(server, takes=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
@@ -137,7 +137,7 @@ async def test_cname_added_after_prepare_is_a_conflict(named: StartNamed) -> Non
 
 
 async def test_removing_an_already_removed_rrset_is_a_conflict(named: StartNamed) -> None:
-    """BIND would answer NOERROR to the removal of what is not there."""
+    """BIND would return NOERROR for removing an RRset that does not exist."""
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     async with provider_on(server, takes=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
@@ -150,7 +150,7 @@ async def test_removing_an_already_removed_rrset_is_a_conflict(named: StartNamed
 
 
 async def test_addresses_dropped_by_update_policy_limit_are_detected(named: StartNamed) -> None:
-    """BIND would answer NOERROR and keep one."""
+    """BIND would return NOERROR and keep only one."""
     server = named(NamedZone(ZONE, "api A 192.0.2.1\n", POLICY.replace(" A AAAA;", " A(1) AAAA;")))
     three = a(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
     async with provider_on(server, takes=TOKEN) as provider:
@@ -163,7 +163,7 @@ async def test_addresses_dropped_by_update_policy_limit_are_detected(named: Star
 
 
 async def test_a_ttl_beyond_the_zones_limit_is_noticed(named: StartNamed) -> None:
-    """BIND would answer NOERROR and write a smaller one."""
+    """BIND would return NOERROR and store a smaller TTL."""
     options = POLICY + " max-zone-ttl 120;"
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
     async with provider_on(server, takes=TOKEN) as provider:
@@ -283,7 +283,7 @@ async def test_most_writes_in_a_burst_skip_the_preflight_update(
 
 
 async def assert_nothing_is_held(provider: Rfc2136Provider) -> None:
-    """All places of updates are free again."""
+    """Assert that all update slots are free again."""
     with trio.fail_after(PATIENCE_S):
         async with trio.open_nursery() as nursery:
             for _ in range(UPDATES_MAX):
@@ -329,8 +329,7 @@ async def test_refused_write_releases_its_concurrency_slot(named: StartNamed) ->
 
 
 async def test_many_writers_of_one_rrset_never_lose_a_change(named: StartNamed) -> None:
-    """Each adds its own address to what it read, again whenever another was faster, or so fast
-    that nothing could be read."""
+    """Each adds its own address to what it read, and retries after a conflict or a failed read."""
     server = named(NamedZone(ZONE, "www A 192.0.2.100\n"))
 
     async def add(provider: Rfc2136Provider, address: str) -> None:

@@ -298,7 +298,7 @@ async def test_a_refused_transfer_says_what_is_missing(
 
 
 def transfers(server: Named) -> int:
-    """How many were asked for, by the server's own log."""
+    """Return the number of transfer requests in the server's log."""
     log = server.log
     return log.count("AXFR started") + log.count("AXFR/IN' denied")
 
@@ -318,7 +318,7 @@ async def test_reading_many_names_uses_one_transfer(named: StartNamed, scan: boo
 async def test_stale_transfer_is_corrected(
     named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As that of an inline-signed zone may be, or of a secondary that forwards updates."""
+    """This can happen with an inline-signed zone, or a secondary that forwards updates."""
     server = named(NamedZone(ZONE, SMALL))
     names = frozenset(NAMES[:50])
     async with provider_on(server) as provider:

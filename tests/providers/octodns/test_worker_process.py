@@ -82,7 +82,7 @@ async def test_settings_files_are_reread_after_a_failure(tmp_path: Path) -> None
 async def ask_instead(
     monkeypatch: pytest.MonkeyPatch, code: str, deadline_s: float = PATIENCE_S
 ) -> str:
-    """What is said of a worker that is this program."""
+    """Run this program as the worker, and return the resulting error."""
     monkeypatch.setattr(process, "COMMAND", (sys.executable, "-c", code))
     worker = await Worker.start(SecretScrubber((), {}))
     try:

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.usefixtures("loaded_workers")
 
 
 class Listings(OctodnsService):
-    """``answers``: what each listing gives, the last one also afterwards."""
+    """A service whose listings return each of ``answers`` in turn, repeating the last."""
 
     def __init__(self, *answers: frozenset[str] | ProviderError) -> None:
         super().__init__(WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {})))

@@ -188,7 +188,7 @@ Serve = Callable[..., Any]
 
 @pytest.fixture
 async def serve(nursery: trio.Nursery) -> Serve:
-    """A server that answers as PowerDNS does, except to requests with this method."""
+    """Run a server that responds as PowerDNS does, except to requests with this method."""
 
     async def start(method: bytes, wrong: bytes) -> str:
         async def handle(stream: trio.SocketStream) -> None:

@@ -66,7 +66,7 @@ class Stage:
         self.nursery.start_soon(self.provider.watch, self.news)
 
     async def put(self, text: str, zone: str = ZONE) -> None:
-        """Somebody writes the file, and the zone is read."""
+        """Write the file externally, and read the zone."""
         (self.directory / f"{zone}.zone").write_text(text)
         await self.provider.read(zone, frozenset({f"www.{zone}"}))
 
@@ -79,7 +79,7 @@ class Stage:
         await prepared.aclose()
 
     def rows(self) -> dict[str, tuple[str, str]]:
-        """Severity and sentence by subject."""
+        """Return each alert's severity and text by subject."""
         return {subject: row for (kind, subject), row in self.board.rows.items() if kind == KIND}
 
 
@@ -326,7 +326,7 @@ async def test_alerts_for_many_broken_files_are_capped(stage: Stage) -> None:
 
 
 class Program:
-    """`named-checkconf`, which begins when it is let go."""
+    """A `named-checkconf` that blocks until the test releases it."""
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         directory.mkdir()

@@ -15,7 +15,7 @@ from dnslb.providers.zonefile.disk import DirectorySync
 
 
 class SlowDisk:
-    """Each sync waits until it is let go."""
+    """A disk on which each sync blocks until the test releases it."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.begun = 0
@@ -91,7 +91,7 @@ async def test_failed_sync_fails_only_its_own_waiters(
 async def test_cancelled_caller_still_waits_for_the_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The new file stands already: whether it is durable is part of what became of the write."""
+    """The new file is already in place, so its durability is part of the write's outcome."""
     disk, syncs = SlowDisk(monkeypatch), DirectorySync()
     disk.let_go()
     with trio.CancelScope() as scope:

@@ -13,7 +13,7 @@ NAMES = frozenset({"www.example.org", "api.example.org"})
 
 
 def read(text: str, include: Include | None = None) -> ZoneText:
-    """``text`` as it stands in a file in UTF-8."""
+    """Parse ``text`` as a UTF-8 file."""
     text = text.encode().decode("latin-1")
     zone = parse(text, "example.org", "the zone", NAMES, include)
     assert zone.text == text

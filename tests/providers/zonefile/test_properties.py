@@ -52,7 +52,7 @@ Meaning = dict[tuple[str, str], tuple[int, frozenset[str]]]
 
 
 def meaning_of(text: str) -> Meaning:
-    """What dnspython's own zone reader makes of it, but for the SOA serial."""
+    """Return the zone as dnspython parses it, ignoring the SOA serial."""
     zone = dns.zone.from_text(text.replace("\r\n", "\n"), ZONE, relativize=False)
     found: Meaning = {}
     for name, rdataset in zone.iterate_rdatasets():
@@ -80,7 +80,7 @@ def revise_or_refusal(zone: ZoneText, plan: Plan) -> ZoneText | str:
 
 
 def check_step(text: str, wanted: dict[RRsetKey, RRset | None]) -> str:
-    """Carries ``wanted`` out on ``text`` and holds the result against the law."""
+    """Apply ``wanted`` to ``text``, and check the result against the invariant."""
     zone = parse(text, ZONE, "the zone", NAMES)
     plan = plan_for(zone, wanted)
     if plan is None:

@@ -222,7 +222,7 @@ DUMPED = TEXT.replace("$TTL 300\n", "$ORIGIN .\n$TTL 300\t; 5 minutes\n$ORIGIN e
 
 
 def put_journal(file: Path, serial: int) -> None:
-    """As `named` keeps it beside a zone file, with changes up to ``serial``."""
+    """Write a journal beside the zone file as `named` does, with changes up to ``serial``."""
     header = struct.pack(">16sIIII", b";BIND LOG V9.2\n", 1, 512, serial, 990)
     Path(f"{file}.jnl").write_bytes(header.ljust(64, b"\0"))
 
@@ -270,7 +270,7 @@ async def test_static_zone_may_have_a_journal(file: Path) -> None:
 
 
 async def test_older_serial_is_noticed_and_raised(file: Path) -> None:
-    """Somebody deploys his own version of the file, in which our addresses are right."""
+    """An operator deploys their own version of the file, in which our addresses are correct."""
     provider = provider_of(file)
     await write(provider)
     await write(provider, plan_of(rrset("192.0.2.2"), rrset("192.0.2.1")))
@@ -530,7 +530,7 @@ async def test_more_records_than_servers_load_are_not_written(file: Path) -> Non
 
 
 async def test_previously_loaded_records_can_be_restored_despite_server_limits(file: Path) -> None:
-    """After any time, a restart, or a change of the writer: the file itself says so."""
+    """The file itself records this, so it survives time, restarts and a change of writer."""
     many = "".join(f"many 60 A 198.51.100.{i}\n" for i in range(101))
     file.write_text(f"{TEXT}my_app 60 A 198.51.100.0\n{many}")
     await write(provider_of(file), changes("my_app", 0, before=1))
@@ -582,8 +582,10 @@ async def test_more_types_than_servers_load_are_not_written(file: Path) -> None:
 
 @pytest.fixture
 def checkzone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """What a stand-in for `named-checkzone` was asked, a line for each file; it complains about
-    files with the word "bad", and about each address 192.0.2.99."""
+    """Install a fake `named-checkzone` that logs a line for each file.
+
+    It complains about files with the word "bad", and about each address 192.0.2.99.
+    """
     program, asked = tmp_path / "bin" / "named-checkzone", tmp_path / "asked"
     program.parent.mkdir()
     program.write_text(
@@ -675,7 +677,7 @@ async def test_failed_reload_raises_critical_alert_until_it_succeeds(
 
 
 async def test_failed_reload_alert_clears_when_the_zone_file_is_removed(file: Path) -> None:
-    """Nobody could follow the advice for a zone that somebody removed."""
+    """The advice could not be followed for a zone that no longer exists."""
     provider, board = provider_of(file, command("import sys; sys.exit(1)")), Board()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(provider.run, board)
@@ -808,7 +810,7 @@ async def test_startup_reload_runs_once_if_the_command_covers_all_zones(
 
 
 class News:
-    """`dnslb.ports.ZoneChangeListener`."""
+    """Implements `dnslb.ports.ZoneChangeListener`."""
 
     def __init__(self) -> None:
         self.told: list[str] = []
@@ -829,7 +831,7 @@ async def test_change_by_somebody_else_is_noticed_once(
     provider, news = provider_of(file), News()
 
     async def several_looks() -> list[str]:
-        """What is told in them."""
+        """Poll several times, and return the resulting notifications."""
         told, end = len(news.told), news.looks + 6
         await until(lambda: news.looks >= end)
         return news.told[told:]
@@ -890,7 +892,7 @@ async def test_the_name_servers_are_read_from_the_zone_files(file: Path) -> None
 
 
 async def test_the_first_serial_of_a_file_is_remembered(file: Path, tmp_path: Path) -> None:
-    """So that a server which has an old version is known to have one of ours."""
+    """A server with an old version can then be recognized as having one of ours."""
     back = plan_of(rrset("192.0.2.2"), rrset("192.0.2.1"))
     for plan, serials in ((TO_2, (7, 8)), (back, (7, 9))):
         provider = ZoneFileProvider(file.parent, memory=tmp_path / "memory")

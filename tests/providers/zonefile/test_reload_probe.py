@@ -61,7 +61,7 @@ class SimulatedClock(Clock):
 
 
 class Site:
-    """A zone file, a server that loads it when told to, and a controller that writes on request."""
+    """A zone file, a server that loads it on reload, and a controller that writes on request."""
 
     def __init__(self, *, dry_run: bool = False, timeout_s: float = 60.0) -> None:
         self.clock, self.alerts = SimulatedClock(), Board()

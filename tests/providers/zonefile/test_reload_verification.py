@@ -38,7 +38,7 @@ def says(address: str, serial: int | None, *, speaks: bool = True) -> ServerSeri
 
 
 class Servers:
-    """Each question gets the next answer of all servers; the last one stays."""
+    """Servers that return the next scripted responses for each query, repeating the last."""
 
     def __init__(self, *answers: list[ServerSerial]) -> None:
         self.answers = list(answers)
@@ -51,7 +51,7 @@ class Servers:
 
 
 async def verdict(*answers: list[ServerSerial]) -> str | None:
-    """On serial 8 after 7."""
+    """Return the result of verifying serial 8 after 7."""
     check = ZoneLoadCheck(Servers(*answers).ask, Clock())
     return await check.wait_until_loaded(ZONE, 8, 0, await check.up_to_date_local_servers(ZONE, 7))
 

@@ -32,7 +32,7 @@ Call = Callable[[str, str, bytes | None], ClientResponse]
 
 
 class Opened:
-    """An answer whose head is there; its body is what ``wait`` gives, or a failure."""
+    """A response whose headers have arrived; its body is the result of ``wait``, or a failure."""
 
     def __init__(self, index: int, wait: Callable[[], Any]) -> None:
         self.status, self.headers = 200, {**HEAD, "x-etcd-index": str(index)}
@@ -46,8 +46,10 @@ class Opened:
 
 
 class Scripted:
-    """In the place of `EtcdHttp`: ``on_call`` answers, ``on_open`` is what a long poll brings.
-    Each poll finds the store one change further."""
+    """Replaces `EtcdHttp`: ``on_call`` handles calls, and ``on_open`` long polls.
+
+    The store advances by one change for each poll.
+    """
 
     def __init__(self, on_call: Call, on_open: Callable[[], Any] = trio.sleep_forever) -> None:
         self._on_call, self._on_open = on_call, on_open
@@ -201,7 +203,7 @@ def put(key: str, revision: int) -> dict[str, Any]:
 
 
 async def waited(api: EtcdV3, **indices: int) -> dict[str, KeyVersion | None]:
-    """What is told of each key after its index within 1,000 s, while it is waited for."""
+    """Return what each key's watch reports after its index, within 1,000 s."""
     told: dict[str, KeyVersion | None] = {}
 
     async def wait(key: str, index: int) -> None:

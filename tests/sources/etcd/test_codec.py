@@ -271,8 +271,7 @@ ENDS = st.sampled_from(
 def test_unchanged_value_shortcut_agrees_with_full_parse(
     statuses: bytes, first: bytes, front: bytes, then: bytes
 ) -> None:
-    """Whatever follows, the shortcut says what a whole reading says, or nothing. Only valid values
-    are remembered."""
+    """The shortcut agrees with a full parse, or returns nothing. Only valid values are cached."""
     value, other = front + statuses + first, front + statuses + then
     try:
         read = parse_stored_report(value)

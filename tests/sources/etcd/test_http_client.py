@@ -19,7 +19,7 @@ Serve = Callable[[bytes], Awaitable["Told"]]
 
 
 class Told:
-    """A server that says the same to everybody, and remembers what it was told."""
+    """A server that sends the same response to every client, and records the requests."""
 
     def __init__(self, port: int) -> None:
         self.url = f"http://127.0.0.1:{port}"

@@ -144,8 +144,10 @@ async def test_malformed_value_is_reported_and_next_valid_value_is_delivered() -
 
 
 class Store:
-    """An API of etcd in this process. ``delay_s``: how long a reading takes, and how long it takes
-    until a wait begins. ``quiet``: it tells of no change."""
+    """An etcd API in this process.
+
+    ``delay_s`` delays each read and the start of each watch. With ``quiet``, it reports no changes.
+    """
 
     name = "v2"
 
@@ -196,7 +198,7 @@ class Store:
 
 
 class Followed:
-    """What a source tells of one agent while ``act`` runs, and until ``seconds`` are over."""
+    """The source's reports for one agent while ``act`` runs, and until ``seconds`` have passed."""
 
     def __init__(self, store: Store) -> None:
         self.reports: list[Report] = []

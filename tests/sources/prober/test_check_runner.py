@@ -109,7 +109,7 @@ async def test_checks_that_are_redirected_wake_their_collector() -> None:
 
 
 async def woken(checker: CheckRunner[str], waker: Waker) -> None:
-    """Until a check that has become a task ends."""
+    """Wait until a check that runs as a task has ended."""
 
     async def collect() -> None:
         while True:
@@ -196,7 +196,7 @@ async def test_an_http_check_is_cancelled_while_it_waits_for_an_answer() -> None
 
 
 def cancel(flight: RunningCheck | CheckResult) -> None:
-    """Twice, which is the same as once."""
+    """Cancel twice, which must be the same as once."""
     assert not isinstance(flight, CheckResult)
     flight.cancel()
     flight.cancel()

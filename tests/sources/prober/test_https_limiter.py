@@ -14,7 +14,7 @@ PLACE = ("192.0.2.1", 443)
 
 
 class Server:
-    """Answers requests one after the other; ``busy_s``: how long each takes."""
+    """Serves requests one at a time, each of which takes ``busy_s``."""
 
     def __init__(self, busy_s: float) -> None:
         self.busy_s = busy_s

@@ -83,7 +83,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 class Watching:
-    """A prober at work on real sockets, and what it tells."""
+    """A running prober on real sockets, and its reports."""
 
     def __init__(self, prober: Prober) -> None:
         self.prober = prober
@@ -109,7 +109,7 @@ class Watching:
 async def watching(
     *monitors: Monitor, trust: TrustStore | None = None, patience_s: float = TEST_S
 ) -> AsyncIterator[Watching]:
-    """``patience_s``: long, since these servers are slow when the machine is busy."""
+    """Run a prober. ``patience_s`` is long, because these servers are slow on a busy machine."""
     it = Watching(Prober("fra-1", trust=trust))
     with mock.patch.multiple(idle_connections, PATIENCE_S=patience_s, TRIAL_S=patience_s):
         async with trio.open_nursery() as nursery:
@@ -145,7 +145,7 @@ async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
 
 
 async def test_no_connection_is_kept_to_single_threaded_server() -> None:
-    """It answers nobody while a connection is held."""
+    """It serves no other client while an idle connection is open."""
     with process("HTTPServer") as (_, port):
         monitors = [http(port, fall=1, path=path) for path in ("/one", "/other")]
         async with watching(*monitors, patience_s=PATIENCE_S) as it:
@@ -160,7 +160,7 @@ async def test_no_connection_is_kept_to_single_threaded_server() -> None:
 
 
 class Server:
-    """Answers each request; ``closes``: and then closes the connection."""
+    """Responds to each request and, with ``closes``, then closes the connection."""
 
     def __init__(self, answer: bytes, *, closes: bool = False) -> None:
         self.answer = answer
@@ -224,7 +224,7 @@ async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> No
 
 
 class SmallServer(Server):
-    """Hangs up on more clients than it has ``places`` for, as Node does (server.maxConnections)."""
+    """Disconnects clients beyond ``places``, as Node does (server.maxConnections)."""
 
     def __init__(self, places: int) -> None:
         super().__init__(OK)
@@ -274,7 +274,7 @@ async def test_connection_is_kept_only_if_server_has_spare_slots(
 
 
 async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None:
-    """It takes no more connections, and ends when its clients have gone."""
+    """The server accepts no more connections, and exits when its clients have disconnected."""
     server, accepting = Server(OK), trio.CancelScope()
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
@@ -378,7 +378,7 @@ async def test_https_connection_is_kept_open(tmp_path: Path) -> None:
 
 
 class Bench:
-    """Held connections to endpoints that are ends of socket pairs."""
+    """Idle connections to endpoints that are ends of socket pairs."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, count_max: int = 100) -> None:
         self.now = 0.0
@@ -391,7 +391,7 @@ class Bench:
         self.theirs: list[socket.socket] = []
 
     def check(self, monitor: Monitor, key: str = "a", healthy: bool = True) -> socket.socket | None:
-        """A check that asks and ends at once: the server's end, if the connection is held."""
+        """Run a check that completes at once; return the server's end if the connection is kept."""
         visit = self.held.begin(key, monitor, monitor.port)
         theirs = None
         if visit.keeps and healthy:
@@ -454,7 +454,7 @@ def test_checks_of_same_address_and_port_share_one_idle_connection(bench: Bench)
 
 
 def test_reload_closes_idle_connection_of_changed_check(bench: Bench) -> None:
-    """Its end would tell nobody; and `hold` may be off now."""
+    """No check would react to its closing, and `hold` may be off now."""
     changed, same = bench.check(http(80), "old"), bench.check(http(81), "same")
     assert changed is not None
     assert same is not None
@@ -531,7 +531,7 @@ def test_idle_connection_is_closed_to_unblock_waiting_check(bench: Bench) -> Non
 
 
 def test_connection_is_kept_to_occasionally_slow_server(bench: Bench) -> None:
-    """Several monitors ask it, and it has answered others while a connection was held."""
+    """Several monitors check it, and it has served others while an idle connection was open."""
     monitor, held_s = http(80, interval_s=1.0), 0
     for second in range(1000):
         bench.now = float(second)
@@ -613,7 +613,7 @@ def test_always_failing_monitor_does_not_close_shared_idle_connection(bench: Ben
 
 
 def test_backoff_grows_when_second_check_is_cancelled(bench: Bench) -> None:
-    """It began while the first one waited, whose answer decides for both."""
+    """It started while the first one waited, whose response decides for both."""
     monitor, tried = http(80), []
     while bench.now < 50_000:
         if bench.check(monitor):

@@ -33,7 +33,7 @@ def checked(it: Probe, result: CheckResult, at: float, took_s: float = 0.0) -> N
 
 
 def test_first_check_is_scheduled_at_its_phase_in_the_interval() -> None:
-    """On the grid on which checks start together."""
+    """The time is rounded to the grid on which checks start together."""
     assert 105.0 - GRID_S <= probe(interval_s=10).next_at <= 105.0
 
 

@@ -33,7 +33,9 @@ HANDSHAKE_S = 0.05
 async def test_rule_3_2_cpu_overload_from_https_checks_causes_no_down_votes(
     servers: int, hold: bool, tmp_path: Path, mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All of them take 3 s of each second. What all at once would make time out is done in turn."""
+    """Rule 3.2: the checks need 3 s of CPU per second, so they run in turn instead of
+    timing out.
+    """
     mock_clock.autojump_threshold = 0.2  # sockets take their time
 
     class Slow(ssl.SSLObject):

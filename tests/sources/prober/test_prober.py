@@ -43,7 +43,7 @@ def tcp(number: int, **options: float) -> Monitor:
 
 
 class Scene:
-    """What the endpoints answer, and what the prober told. An answer takes ``takes_s``."""
+    """The endpoints' responses, which take ``takes_s``, and the prober's reports."""
 
     def __init__(self, *monitors: Monitor) -> None:
         self.monitors = Watchable(MonitorList(monitors))
@@ -93,7 +93,7 @@ class FakeFlight:
 
 
 class FakeChecks:
-    """A twin of `CheckRunner` that asks a scene."""
+    """A fake `CheckRunner` that takes its results from a `Scene`."""
 
     held = backlog = 0
     is_busy = False

@@ -33,11 +33,11 @@ LIVING, DYING = (QUICK, SLOW), (REFUSING, SILENT)
 REFUSED = CheckResult(False, decode_reason("connection refused"))
 SENT_AGAIN_S = 1.0
 RAN_S_MAX = 7.0
-"""Two checks of a silent endpoint, each with the second more that a stall gives it."""
+"""Two checks of an unresponsive endpoint, each with the extra second that a stall grants."""
 
 
 class Machine(NamedTuple):
-    """Seconds, from and to: for how long it runs, and for how long it then stands still."""
+    """The ranges of seconds for which the machine runs, and for which it then stalls."""
 
     runs: tuple[float, float]
     stalls: tuple[float, float]
@@ -67,7 +67,7 @@ class Flight:
 
 
 class Endpoints:
-    """Checks of endpoints that answer in steps, as http does: we must run for each of them."""
+    """Checks that, like http, have several steps, each of which needs the process to be running."""
 
     held = backlog = 0
     is_busy = False
@@ -128,8 +128,10 @@ class Endpoints:
 
 
 class Site:
-    """One instance with its own checks, on a machine that stands still. ``ran_s``: for how long it
-    ran since the endpoints died, with a little for each stall."""
+    """One instance with its own checks, on a machine that stalls.
+
+    ``ran_s`` is its running time since the endpoints failed, plus a little for each stall.
+    """
 
     def __init__(self, machine: Machine, seed: int, clock: MockClock) -> None:
         self._machine = machine
@@ -166,7 +168,7 @@ class Site:
             nursery.cancel_scope.cancel()
 
     async def _live(self) -> None:
-        """Runs for a while, then stands still."""
+        """Alternate between running and stalling."""
         runs_s = self._luck.uniform(*self._machine.runs)
         await trio.sleep(runs_s)
         stalled_s = self._luck.uniform(*self._machine.stalls)

@@ -9,7 +9,10 @@ from dnslb.sources.prober.monitor_state import RiseFallCounter
 
 
 def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:
-    """``+`` good, ``-`` bad, ``?`` proves nothing; back come u(p), d(own), ``?`` after each."""
+    """Return the vote after each result: u(p), d(own) or ``?``.
+
+    A result is ``+`` (passed), ``-`` (failed) or ``?`` (inconclusive).
+    """
     streak = RiseFallCounter(rise, fall)
     words = {UP: "u", DOWN: "d", UNKNOWN: "?"}
     told = ""

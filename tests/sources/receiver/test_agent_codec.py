@@ -49,7 +49,7 @@ def test_rich_monitor_survives_round_trip() -> None:
 
 
 def test_hold_setting_survives_round_trip_and_default_keeps_digests() -> None:
-    """What is held by default is on the wire, and in digests, as before there was a choice."""
+    """The default adds nothing to the wire format or to digests."""
     plain = wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
     assert b"hold" not in plain.rich_body
     assert [one.id for one in plain.monitors.monitors] == ["cab12274a25b", "0dc9dd364767"]

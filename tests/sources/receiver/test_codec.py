@@ -299,7 +299,7 @@ def test_malformed_status_error_names_its_location(body: bytes, sentence: str) -
 
 
 def test_a_text_that_is_no_utf8_is_refused() -> None:
-    """In words of msgspec's, which differ from release to release."""
+    """The message is msgspec's, and differs between its releases."""
     with pytest.raises(SourceError, match="UTF-8"):
         wire(HTTP).match(b'[{"IP":"\xff","Port":0,"Healthy":true}]', rich=False)
 

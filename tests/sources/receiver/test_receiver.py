@@ -261,7 +261,7 @@ async def test_agent_that_fetches_too_often_gets_429(stage: Stage) -> None:
 
 
 async def test_a_burst_of_posts_ends_with_the_newest(stage: Stage) -> None:
-    """As a Go agent behaves in a mass failure: one POST per endpoint, all at once."""
+    """In a mass failure, a Go agent sends one POST per endpoint, all at once."""
     stage.may_deliver = trio.Event()
     began = trio.current_time()
     async with stage.client() as client, trio.open_nursery() as nursery:

@@ -116,7 +116,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def verbs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The verbs of the requests that have been sent."""
+    """The API verbs of the requests that have been sent."""
     sent: list[str] = []
     target = SourceRequest.target.fget
     monkeypatch.setattr(

@@ -78,7 +78,7 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
 
 
 def test_transfer_form_names_the_next_leader(daemon: Daemon) -> None:
-    """Of those that have the whole log the daemon would take the last by name."""
+    """Among the members with a complete log, the daemon would choose the last by name."""
     every = tuple(replace(m, reached=True, lag=0, suffrage="voter") for m in RAFT.members)
     daemon.shown.members = replace(RAFT, members=every)
 
@@ -102,7 +102,7 @@ def test_transfer_form_names_the_next_leader(daemon: Daemon) -> None:
 
 
 def test_a_form_is_usable_in_any_size(daemon: Daemon) -> None:
-    """What asks, the field in which one types and the buttons are in sight, and nothing is lost."""
+    """The prompt, the focused field and the buttons are visible, and no input is lost."""
 
     async def hand(hands: Hands) -> None:
         await hands.press("4", "x", "right", "tab")
@@ -148,7 +148,7 @@ def test_invalid_member_field_is_flagged(field: str, text: str) -> None:
 def test_commands_work_with_older_daemon_without_preview(
     daemon: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Every order goes on to work, and has to be confirmed."""
+    """Every command still works, and needs confirmation."""
     ask = DaemonConnection.post
 
     async def post(

@@ -61,7 +61,7 @@ AS_BEFORE = [(m.id, m.role) for m in RAFT.members]
 
 
 async def until_index(hands: Hands) -> None:
-    """The form asks the daemon for it."""
+    """Wait until the form has fetched the index from the daemon."""
     await hands.until(lambda: hands.form.query_one("#previous_index", Input).value == INDEX)
 
 

@@ -61,7 +61,7 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
 
 
 def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
-    """It does not say what its rows are about."""
+    """That daemon does not report what its alerts are about."""
     event = snapshot(STATUS)
     for one in event["status"]["attention"]:
         del one["about"]

@@ -20,7 +20,7 @@ from tests.doubles.operations import WALL, ep, lb, picture
 
 
 async def order(hands: Hands) -> None:
-    """Presses the button that does it."""
+    """Press the button that submits the command."""
     button = hands.form.query_one("#do", Button)
     assert not button.disabled, hands.text
     button.press()
@@ -99,7 +99,7 @@ SOME_OR_ALL = pytest.mark.parametrize(
 
 
 async def back(hands: Hands) -> None:
-    """To where each order begins: Now, its first row, no filter, no form."""
+    """Return to the initial state: the first line of the Now pane, without a filter or form."""
     while hands.forms:
         await hands.press("escape")
     await hands.press("2", "escape", "1", "g")
@@ -187,8 +187,9 @@ def test_lost_response_is_not_reported_as_success(
 
 
 def test_burst_of_keys_has_same_effect_as_slow_typing(daemon: Daemon) -> None:
-    """Over a slow line they do: the pane, the row, the form and its fields are those that whoever
-    typed them slowly would have met."""
+    """On a slow connection keys arrive in bursts, and must reach the same pane, row, form and
+    fields.
+    """
 
     async def hand(hands: Hands) -> None:
         await hands.burst("2", "G", "k", "d", *"disk", "tab", "home", "delete", "1")
@@ -281,7 +282,7 @@ def test_open_form_is_revalidated_against_latest_status(daemon: Daemon) -> None:
 
 
 def test_form_keeps_its_subject_when_rows_change(daemon: Daemon) -> None:
-    """Rows move beneath it, and the endpoint may die or leave the configuration."""
+    """The list changes beneath the form, and the endpoint may fail or leave the configuration."""
 
     async def hand(hands: Hands) -> None:
         await drain(hands)
@@ -319,7 +320,7 @@ async def _cut_under_a_form(hands: Hands, between: Wire) -> None:
 
 
 def test_command_result_is_shown_after_form_is_closed(daemon: Daemon) -> None:
-    """Whoever leaves the form early is told the outcome all the same."""
+    """The outcome is shown even if the operator closes the form early."""
 
     async def main() -> None:
         path = daemon.path.with_name("w")

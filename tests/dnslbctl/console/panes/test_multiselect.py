@@ -26,7 +26,7 @@ async def mark(hands: Hands, *words: str) -> None:
 
 
 def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daemon) -> None:
-    """And it stays marked."""
+    """The failed row also stays marked."""
 
     async def perform(command: Command, timeout_s: float) -> CommandReply:
         daemon.shown.commands.append((command, timeout_s))

@@ -17,7 +17,7 @@ PIECES = ("up", "down ", "     ", "─" * 12, "‖ drained", "中文", "e\u0301"
 
 
 def frame(luck: random.Random) -> str:
-    """As Textual writes it: some lines, each placed or after a line break, and the cursor."""
+    """Build a frame as Textual writes it: positioned or consecutive lines, then the cursor."""
     row, said = luck.randint(1, HEIGHT - 3), []
     for _ in range(luck.randint(1, 3)):
         placed = not said or luck.random() < 0.7
@@ -31,7 +31,7 @@ def frame(luck: random.Random) -> str:
 
 
 def cat(directory: Path, name: str, said: str) -> tuple[str, str]:
-    """What a real terminal shows of it."""
+    """Return what a real terminal shows for this output."""
     path = directory / name
     path.write_text(f"\x1b[?7l{said}\x1b[{HEIGHT - 1};1H")
     terminal = Tmux(directory, "cat", str(path), size=(WIDTH, HEIGHT))

@@ -77,7 +77,7 @@ HIDES, SHOWS = b"\x1b[?25l", b"\x1b[?25h"
 
 
 def is_restored(output: bytes) -> bool:
-    """The alternate screen is left and the cursor is back, both as the last word on it."""
+    """Return whether the last sequences leave the alternate screen and show the cursor."""
     return output.rfind(LEAVES) > output.rfind(ENTERS) and output.rfind(SHOWS) > output.rfind(HIDES)
 
 
@@ -134,7 +134,7 @@ def test_screen_is_fully_redrawn_after_ctrl_z(daemon: Daemon) -> None:
 
 
 def test_console_exits_when_terminal_is_closed(daemon: Daemon) -> None:
-    """Nobody sees it any more, and nobody would find it on the host but by its load."""
+    """It would otherwise keep running unseen, noticeable only by its load."""
     terminal = Terminal(daemon)
     terminal.until(b"ACTION REQUIRED")
     os.close(terminal.master)

@@ -14,7 +14,7 @@ OTHER_ORDER = replace(CROWD, loadbalancers=turned("www.example.org"))
 
 
 async def other_order(hands: Hands, daemon: Daemon) -> None:
-    """Another name is the worst one now, and the console knows it."""
+    """Make another name the worst one, and wait until the console knows that."""
     daemon.shown.show(OTHER_ORDER)
     picture = hands.console.picture
     await hands.until(lambda: picture.lbs["www.example.org"].head["state"] == "down")

@@ -62,7 +62,7 @@ def test_a_cursor_that_nobody_moved_stays_on_the_worst_row(daemon: Daemon) -> No
 
 
 def test_cursor_returns_to_worst_row_after_followed_alert_resolves(daemon: Daemon) -> None:
-    """But not under the eyes of a person, who may be about to order something for that row."""
+    """It does not move while the operator may be about to run a command on that row."""
     need = row("critical", "outage", "192.0.2.12")
     daemon.shown.show(replace(CROWD, attention=(need,)))
 

@@ -24,7 +24,7 @@ from tests.sources.statuses import HTTP, wire
 
 @pytest.fixture
 def plugin(tmp_path: Path) -> Path:
-    """Prints its arguments, and ends with the last of them."""
+    """Write a plugin that prints its arguments, and exits with the last of them."""
     path = tmp_path / "check_it"
     path.write_text('#!/bin/sh\necho "STATE - $1 $2$TOKEN | time=0.1"\nexit $3\n')
     path.chmod(path.stat().st_mode | stat.S_IXUSR)
@@ -55,7 +55,7 @@ async def test_exit_code_determines_health_and_message(
 
 
 async def test_additional_exit_codes_can_be_configured_as_down(plugin: Path) -> None:
-    """Debian's check_dig says WARNING and its check_time UNKNOWN when nothing answers."""
+    """Without a response, Debian's check_dig reports WARNING and its check_time UNKNOWN."""
     for code, healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
         one = replace(monitor(f"exec://192.0.2.1{plugin} a b {code}"), dead_codes=(1, 3))
         assert (await check_once(one, CheckContext(TrustStore()))).healthy is healthy

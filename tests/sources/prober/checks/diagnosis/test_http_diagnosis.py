@@ -39,7 +39,7 @@ def answer(status: str, body: str = "") -> bytes:
 
 
 def serving(answers: Callable[[str, str], bytes]) -> endpoints.Serve:
-    """``answers`` gets the path and the Host of each request."""
+    """Run a server that calls ``answers`` with the path and the Host of each request."""
 
     async def serve(stream: trio.abc.Stream) -> None:
         request = b""
@@ -101,7 +101,7 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
 
 
 async def test_advice_suggests_plain_http_unless_headers_are_configured() -> None:
-    """With headers it is not tried: they would go over the network in the open."""
+    """Plain HTTP is not tried if there are headers, because they would be sent unencrypted."""
     options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
     async with endpoints.serving(serving(lambda *_: GOOD)) as port:
         monitor = Monitor("https", "127.0.0.1", port)

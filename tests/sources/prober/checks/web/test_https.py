@@ -102,7 +102,7 @@ async def test_invalid_certificate_fails_check_with_reason(
 async def test_certificate_error_with_clock_years_behind_yields_unknown(
     trust: TrustStore, wall: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a boot with an empty battery, every https endpoint would be dead."""
+    """After a boot with an empty clock battery, every https endpoint would otherwise be down."""
     monkeypatch.setattr(http, "wall_s", lambda: wall)
     begins = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=9)
     certificate = AUTHORITY.issue_cert("127.0.0.1", not_before=begins)

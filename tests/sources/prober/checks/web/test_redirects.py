@@ -26,7 +26,7 @@ NAMES = ("www.example.org", "*.apps.example.org", "xn--strae-oqa.example", "192.
 
 
 class Site:
-    """A server that answers by path: with a status, or with where it redirects to."""
+    """A server that responds to each path with a status, or with a redirect."""
 
     def __init__(self, paths: Mapping[str, int | str], redirect: int = 301) -> None:
         self.paths = paths
@@ -159,7 +159,7 @@ async def test_redirect_to_another_port_of_same_address_is_followed() -> None:
 
 @pytest.mark.parametrize("host", ["www.example.org", "WWW.Example.Org.", "a.apps.example.org"])
 async def test_redirect_to_published_name_is_requested_from_same_endpoint(host: str) -> None:
-    """Nobody resolves it: the port is that of a listener on loopback."""
+    """The name is never resolved: the port is that of a listener on loopback."""
     async with open_site({"/healthz": f"http://{host}:PORT/ready", "/ready": 200}) as site:
         assert (await checked(site)).healthy
         asked = host.lower().rstrip(".")
@@ -202,7 +202,7 @@ async def test_unparsable_location_fails_check(location: str) -> None:
 
 
 async def test_redirect_limit_matches_go_http_client() -> None:
-    """net/http stops when a tenth answer redirects again."""
+    """net/http stops when the tenth response is another redirect."""
     chain: dict[str, int | str] = {f"/{number}": f"/{number + 1}" for number in range(12)}
     async with open_site({**chain, "/9": 200}) as site:
         assert (await checked(site, path="/0")).healthy
