@@ -160,9 +160,8 @@ class SlotFile:
         if self._is_mirrored or (descriptor := self._open_if_unchanged()) is None:
             return
         try:
-            self._overwrite(
-                descriptor, self._current_slot._replace(place=1 - self._current_slot.place)
-            )
+            slot = self._current_slot
+            self._overwrite(descriptor, slot._replace(place=1 - slot.place))
             self._is_mirrored = True
         except OSError:
             self._own_stamp = None
@@ -172,9 +171,7 @@ class SlotFile:
 
     def is_in_place(self) -> bool:
         """Return whether the file at the path still has the value last read or written."""
-        if not self._exists or (
-            self._own_stamp is not None and stamp_at(self._path) == self._own_stamp
-        ):
+        if not self._exists or (self._own_stamp and stamp_at(self._path) == self._own_stamp):
             return True
         try:
             return SlotFile(self._path).read() == self._current_slot.value
@@ -186,13 +183,13 @@ class SlotFile:
 
         Returns the path at which the previous file was saved, if there was one.
         """
-        kept: Path | None = self._path.with_name(self._path.name + REPLACED_SUFFIX)
         try:
             with open(self._path, "rb") as file:
                 found = file.read(4 * VALUE_BYTES_MAX)
         except FileNotFoundError:
             kept = None
-        if kept is not None:
+        else:
+            kept = self._path.with_name(self._path.name + REPLACED_SUFFIX)
             _write_synced(kept, found)
         self._replace(self._current_slot._replace(sequence=self._current_slot.sequence + 1))
         return kept
@@ -295,7 +292,7 @@ The delay keeps a change that follows immediately from having to wait for the co
 
 @dataclass(frozen=True, slots=True)
 class RunStart:
-    """What a newly started dnslb process learns from the state file."""
+    """The facts from the state file that a newly started dnslb process needs for its lease."""
 
     epoch: int
     """The epoch of the state directory, for fencing tokens."""

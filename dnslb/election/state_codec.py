@@ -208,8 +208,6 @@ def _decode(data: bytes, place: str, is_invalid: str, advice: str) -> SavedState
         rows = _owned_rows.decode(content.owned)
         return _from_content(content, {RRsetKey(name, rtype): one for name, rtype, one in rows})
     except (msgspec.MsgspecError, ValueError, RecursionError) as e:
-        if isinstance(e, StoreError):
-            raise
         raise StoreError(f"{place} {is_invalid}: {e}. {advice}.") from e
 
 
@@ -218,25 +216,11 @@ def split_by_format(saved: SavedState) -> tuple[SavedState, SavedState]:
 
     Older releases can then read the first part during a rolling upgrade.
     """
-    checkpoint = saved.state.checkpoint
-    guard = checkpoint.guard
-    more = GuardMemory(lost=guard.lost, kept_out=guard.kept_out)
-    rest = Checkpoint(
-        guard=more,
-        places=checkpoint.places,
-        found=checkpoint.found,
-        ways=checkpoint.ways,
-        naming=checkpoint.naming,
-    )
-    known = replace(guard, lost={}, kept_out=frozenset())
-    plain = replace(checkpoint, guard=known, places={}, found={}, ways={}, naming={})
-    return (
-        replace(saved, state=StoredState(saved.state.operator, plain), runs=()),
-        SavedState(StoredState(checkpoint=rest, incidents=saved.state.incidents), runs=saved.runs),
-    )
+    return join_formats(saved, SavedState()), join_formats(SavedState(), saved)
 
 
 def join_formats(plain: SavedState, rest: SavedState) -> SavedState:
+    """Return ``plain`` with the fields that format 2 added replaced by those of ``rest``."""
     checkpoint, more = plain.state.checkpoint, rest.state.checkpoint
     guard = replace(checkpoint.guard, lost=more.guard.lost, kept_out=more.guard.kept_out)
     whole = replace(
@@ -258,7 +242,9 @@ def _digest(content: bytes) -> str:
 def _to_content(saved: SavedState) -> _StateDocument:
     operator, checkpoint = saved.state.operator, saved.state.checkpoint
     guard = checkpoint.guard
-    window = guard.window
+    window = None
+    if (current := guard.window) is not None:
+        window = _StoredWindow(current.age_s, dict(current.base), sorted(current.withdrawn))
     additions = _Additions(
         lost=[(*member, age_s) for member, age_s in guard.lost.items()],
         places=encode_places(checkpoint.places, checkpoint.naming),
@@ -281,9 +267,7 @@ def _to_content(saved: SavedState) -> _StateDocument:
         dropped=dict(operator.dropped),
         deletions=dict(operator.deletions),
         owned=msgspec.Raw(b"[%b]" % b",".join(starmap(_to_row, checkpoint.owned.items()))),
-        window=None
-        if window is None
-        else _StoredWindow(window.age_s, dict(window.base), sorted(window.withdrawn)),
+        window=window,
         held=[(*key, held) for key, held in guard.held.items()],
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
         episodes=guard.episodes,
@@ -308,12 +292,12 @@ def _to_row(key: RRsetKey, owned: OwnedRRset) -> bytes:
 
 
 def _from_content(content: _StateDocument, owned: Mapping[RRsetKey, OwnedRRset]) -> SavedState:
-    window = content.window
+    window = None
+    if (stored := content.window) is not None:
+        window = WithdrawalWindow(stored.age_s, stored.base, frozenset(stored.withdrawn))
     additions = content.additions or _Additions()
     guard = GuardMemory(
-        window=None
-        if window is None
-        else WithdrawalWindow(window.age_s, window.base, frozenset(window.withdrawn)),
+        window=window,
         held={RRsetKey(name, rtype): held for name, rtype, held in content.held},
         flaps={(lb, address): decode_flaps(flaps) for lb, address, flaps in content.flaps},
         episodes=content.episodes,

@@ -23,7 +23,7 @@ LOCK_AGAIN_S = 0.02
 
 
 def _give_to_owner(descriptor: int, directory: Path) -> None:
-    """When running as root, chown a newly created file to the owner of ``directory``.
+    """Chown a newly created file to the owner of ``directory``, if running as root.
 
     Otherwise running dnslb as root, by accident or for ``dnslb raft recover``, would lock the
     service user out.

@@ -19,14 +19,7 @@ from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.cluster_status import KubernetesCluster
-from dnslb.election.kubernetes.elector import (
-    CALLS,
-    STATE,
-    STUCK,
-    ElectorContext,
-    KubernetesElector,
-    LeaseIdentity,
-)
+from dnslb.election.kubernetes.elector import ElectorContext, KubernetesElector, LeaseIdentity
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.election.kubernetes.successor_probes import LeaseSuccessors
@@ -86,7 +79,8 @@ class KubernetesCoordinator(Coordinator):
         )
         self._place = place
         super().__init__(daemon, store, elector, cluster)
-        self.own_alerts = frozenset((CALLS, STATE, STUCK, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
+        about_lease = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
+        self.own_alerts = frozenset((*about_lease, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
         self.successors = self._successors = LeaseSuccessors(place, client, elector, daemon.probe)
         self._serve_scope = trio.CancelScope()
 

@@ -113,7 +113,7 @@ _RETRYABLE_STATUSES = frozenset({408, 410, 500, 502, 503, 504})
 """HTTP statuses worth retrying. 410 means that a watch's resource version has expired."""
 
 Verb = Literal["get", "list", "watch", "create", "update"]
-"""The API verbs that dnslb uses, by their RBAC names."""
+"""The API operations that dnslb uses, by their RBAC names."""
 
 
 class _Resource(NamedTuple):
@@ -137,7 +137,7 @@ _RESOURCES: Mapping[ObjectKind, _Resource] = {
 
 @dataclass(frozen=True, slots=True)
 class ApiRequest:
-    """A description of one API request, safe to log: the verb and the object that it targets."""
+    """A description of one API request, safe to log: the operation and its target object."""
 
     verb: Verb
     kind: ObjectKind
@@ -164,13 +164,33 @@ class ApiRequest:
         return f"{collection}/{quote(self.name, safe='')}"
 
     def raise_failure(self, answer: ApiResponse) -> NoReturn:
-        raise_failure(self, answer)
+        """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
+        status, message = answer.status, error_message(answer.body)
+        what = f"The API server returned {status} for the {self}: {message}"
+        if status == 409 or (status == 404 and self.verb == "update"):
+            raise KubernetesConflict(what)
+        if status == 429:
+            raise KubernetesThrottled(what, parse_retry_after(answer.retry_after))
+        if status in _RETRYABLE_STATUSES or status >= 500:
+            # A write that timed out in the API server's etcd has usually been applied anyway.
+            raise (KubernetesOutcomeUnknown if self.writes else KubernetesTemporary)(what)
+        if status == 403 and self.writes and not _is_denied_by_rbac(self, answer.body):
+            raise KubernetesAdmissionRefusal(what, status)
+        if 400 <= status < 500:
+            raise KubernetesRefusal(f"{what} {_advice(self, status)}".rstrip(), status)
+        if self.writes:
+            raise KubernetesOutcomeUnknown(f"{what} The write may have been applied.")
+        raise KubernetesInvalidResponse(what)
 
     def __str__(self) -> str:
         return f"request to {self.verb} {self.kind.value} {self.namespace}/{self.name}"
 
 
 _encoder = msgspec.json.Encoder()
+
+
+def _type_fields(kind: ObjectKind) -> dict[str, JsonValue]:
+    return {"apiVersion": _RESOURCES[kind].api_version, "kind": kind.value}
 
 
 def _labels(kind: ObjectKind) -> dict[str, JsonValue]:
@@ -188,19 +208,8 @@ def _labels(kind: ObjectKind) -> dict[str, JsonValue]:
 
 def encode_create(call: ApiRequest, payload: Payload) -> bytes:
     """Return the request body that creates an object with ``payload``."""
-    resource = _RESOURCES[call.kind]
-    return _encoder.encode(
-        {
-            "apiVersion": resource.api_version,
-            "kind": call.kind.value,
-            "metadata": {
-                "name": call.name,
-                "namespace": call.namespace,
-                "labels": _labels(call.kind),
-            },
-            resource.payload_key: dict(payload),
-        }
-    )
+    metadata = {"name": call.name, "namespace": call.namespace, "labels": _labels(call.kind)}
+    return _encode_object(call.kind, {}, metadata, payload)
 
 
 def encode_update(call: ApiRequest, existing: KubernetesObject, payload: Payload) -> bytes:
@@ -209,9 +218,7 @@ def encode_update(call: ApiRequest, existing: KubernetesObject, payload: Payload
     The body includes the uid, so the server refuses to overwrite a recreated object or to recreate
     a deleted one.
     """
-    resource = _RESOURCES[call.kind]
-    document = dict(existing.document)
-    held = document.get("metadata")
+    held = existing.document.get("metadata")
     metadata = dict(held) if isinstance(held, dict) else {}
     # The server maintains managedFields itself, and keeps them if the request omits them.
     metadata.pop("managedFields", None)
@@ -224,13 +231,13 @@ def encode_update(call: ApiRequest, existing: KubernetesObject, payload: Payload
         "uid": existing.uid,
         "resourceVersion": existing.resource_version,
     }
-    document |= {
-        "apiVersion": resource.api_version,
-        "kind": call.kind.value,
-        "metadata": metadata,
-        resource.payload_key: dict(payload),
-    }
-    return _encoder.encode(document)
+    return _encode_object(call.kind, existing.document, metadata, payload)
+
+
+def _encode_object(kind: ObjectKind, others: Payload, metadata: object, payload: Payload) -> bytes:
+    """Encode an object, keeping any further top-level fields of ``others``."""
+    content = {"metadata": metadata, _RESOURCES[kind].payload_key: dict(payload)}
+    return _encoder.encode({**others, **_type_fields(kind), **content})
 
 
 def decode_response(call: ApiRequest, answer: ApiResponse) -> KubernetesObject | None:
@@ -248,7 +255,7 @@ def decode_response(call: ApiRequest, answer: ApiResponse) -> KubernetesObject |
                 ) from error
             raise
     if answer.status != 404 or call.verb != "get" or not _is_not_found(call, answer.body):
-        raise_failure(call, answer)
+        call.raise_failure(answer)
     return None
 
 
@@ -257,7 +264,7 @@ def decode_list_response(
 ) -> tuple[KubernetesObject | None, str]:
     """Decode a list response into its single object (or None) and the version to watch from."""
     if answer.status != 200:
-        raise_failure(call, answer)
+        call.raise_failure(answer)
     document = parse_json_object(answer.body)
     items, version = document.get("items"), text_field(document.get("metadata"), "resourceVersion")
     if document.get("kind") != f"{call.kind.value}List" or version is None:
@@ -266,8 +273,7 @@ def decode_list_response(
     if "items" not in document or not isinstance(items, list | None):
         raise _invalid_response(call, "its items are missing or malformed")
     # List items carry neither kind nor apiVersion, so add them before decoding.
-    resource = _RESOURCES[call.kind]
-    heading = {"apiVersion": resource.api_version, "kind": call.kind.value}
+    heading = _type_fields(call.kind)
     found = [
         decode_object(call, heading | item) if isinstance(item, dict) else None
         for item in items or ()
@@ -305,7 +311,7 @@ def decode_watch_event(call: ApiRequest, line: bytes) -> WatchEvent:
         if code == 410 or document.get("reason") in ("Expired", "Gone"):
             return WatchEvent(False, None, "")
         status = code if isinstance(code, int) else 500
-        raise_failure(call, ApiResponse(status, _encoder.encode(document)))
+        call.raise_failure(ApiResponse(status, _encoder.encode(document)))
     if what == "BOOKMARK":
         version = text_field(document.get("metadata"), "resourceVersion")
         if version is None:
@@ -325,19 +331,14 @@ def decode_object(call: ApiRequest, document: Mapping[str, Any]) -> KubernetesOb
     Raises `KubernetesInvalidResponse` if it is not as requested.
     """
     resource = _RESOURCES[call.kind]
-    if (document.get("kind"), document.get("apiVersion")) != (
-        call.kind.value,
-        resource.api_version,
-    ):
+    if any(document.get(key) != value for key, value in _type_fields(call.kind).items()):
         raise _invalid_response(call, f"it is not a {call.kind.value} of {resource.api_version}")
     metadata = document.get("metadata")
     uid, version = text_field(metadata, "uid"), text_field(metadata, "resourceVersion")
     if uid is None or version is None:
         raise _invalid_response(call, "it has no uid or no resourceVersion")
-    if (text_field(metadata, "namespace"), text_field(metadata, "name")) != (
-        call.namespace,
-        call.name,
-    ):
+    namespace, name = text_field(metadata, "namespace"), text_field(metadata, "name")
+    if (namespace, name) != (call.namespace, call.name):
         raise _invalid_response(call, "it is not the requested object")
     payload: dict[str, JsonValue] | None = document.get(resource.payload_key, {})
     if not isinstance(payload, dict | None):
@@ -347,26 +348,6 @@ def decode_object(call: ApiRequest, document: Mapping[str, Any]) -> KubernetesOb
     ):
         raise _invalid_response(call, "its data contains a value that is not a string")
     return KubernetesObject(call.kind, call.name, uid, version, payload or {}, document)
-
-
-def raise_failure(call: ApiRequest, answer: ApiResponse) -> NoReturn:
-    """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
-    status, said = answer.status, error_message(answer.body)
-    what = f"The API server returned {status} for the {call}: {said}"
-    if status == 409 or (status == 404 and call.verb == "update"):
-        raise KubernetesConflict(what)
-    if status == 429:
-        raise KubernetesThrottled(what, parse_retry_after(answer.retry_after))
-    if status in _RETRYABLE_STATUSES or status >= 500:
-        # A write that timed out in the API server's etcd has usually been applied anyway.
-        raise (KubernetesOutcomeUnknown if call.writes else KubernetesTemporary)(what)
-    if status == 403 and call.writes and not _is_denied_by_rbac(call, answer.body):
-        raise KubernetesAdmissionRefusal(what, status)
-    if 400 <= status < 500:
-        raise KubernetesRefusal(f"{what} {_advice(call, status)}".rstrip(), status)
-    if call.writes:
-        raise KubernetesOutcomeUnknown(f"{what} The write may have been applied.")
-    raise KubernetesInvalidResponse(what)
 
 
 def _is_denied_by_rbac(call: ApiRequest, body: bytes) -> bool:

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import trio
@@ -27,7 +28,6 @@ from dnslb.election.kubernetes.api_codec import (
     KubernetesObject,
     ObjectKind,
     Payload,
-    Verb,
     WatchEvent,
     decode_list_response,
     decode_response,
@@ -42,7 +42,6 @@ from dnslb.errors import (
     KubernetesThrottled,
 )
 from dnslb.net.backoff import Backoff
-from dnslb.net.kubernetes.request_response_types import ApiResponse
 from dnslb.net.kubernetes.session import ApiSession, WatchStream
 
 if TYPE_CHECKING:
@@ -70,41 +69,30 @@ class KubernetesClient:
         return (await self._session.connected()).server
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
-        call = self._describe_request("get", kind, name)
+        call = ApiRequest("get", kind, self.namespace, name)
         return decode_response(call, await self._session.request(call))
 
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
-        call = self._describe_request("create", kind, name)
-        return _decode_write_response(
-            call, await self._session.request(call, encode_create(call, payload))
-        )
+        call = ApiRequest("create", kind, self.namespace, name)
+        return await self._write(call, encode_create(call, payload))
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
-        call = self._describe_request("update", existing.kind, existing.name)
-        return _decode_write_response(
-            call, await self._session.request(call, encode_update(call, existing, payload))
-        )
+        call = ApiRequest("update", existing.kind, self.namespace, existing.name)
+        return await self._write(call, encode_update(call, existing, payload))
+
+    async def _write(self, call: ApiRequest, body: bytes) -> KubernetesObject:
+        written = decode_response(call, await self._session.request(call, body))
+        if written is not None:
+            return written
+        raise KubernetesOutcomeUnknown(f"The response to the {call} does not contain the object.")
 
     def watch(self, kind: ObjectKind, name: str) -> ObjectWatch:
-        return ObjectWatch(self, kind, name)
-
-    async def list_one(self, kind: ObjectKind, name: str) -> tuple[KubernetesObject | None, str]:
-        """Return the named object (None if absent) and the resource version to watch from."""
-        call = self._describe_request("list", kind, name)
-        return decode_list_response(call, await self._session.request(call))
-
-    async def open_watch(self, kind: ObjectKind, name: str, since: str) -> WatchStream:
-        """Open a watch stream on the named object, starting at resource version ``since``."""
-        call = self._describe_request("watch", kind, name)
-        return await self._session.open_watch(call, since)
+        return ObjectWatch(self._session, ApiRequest("watch", kind, self.namespace, name))
 
     @property
     def threads_busy(self) -> int:
         """The number of threads in calls and watches, including those of cancelled callers."""
         return self._session.threads_busy
-
-    def _describe_request(self, verb: Verb, kind: ObjectKind, name: str) -> ApiRequest:
-        return ApiRequest(verb, kind, self.namespace, name)
 
     async def aclose(self) -> None:
         """Close the connection. Call this only after the last request has finished."""
@@ -119,10 +107,9 @@ class ObjectWatch:
     exponential backoff.
     """
 
-    def __init__(self, client: KubernetesClient, kind: ObjectKind, name: str) -> None:
-        self._client = client
-        self._kind = kind
-        self._name = name
+    def __init__(self, session: ApiSession, call: ApiRequest) -> None:
+        self._session = session
+        self._call = call
         self._version = ""
         self._stream: WatchStream | None = None
         self._failures = 0
@@ -145,7 +132,8 @@ class ObjectWatch:
                 delay_s = _AGAIN.delay_s(self._failures, random.random())
                 await trio.sleep(max(delay_s, min(self._retry_after_s, _AGAIN.max_s)))
             if not self._version:
-                found, self._version = await self._client.list_one(self._kind, self._name)
+                call = replace(self._call, verb="list")
+                found, self._version = decode_list_response(call, await self._session.request(call))
                 return found
             self._retry_after_s = 0.0
             try:
@@ -168,23 +156,15 @@ class ObjectWatch:
     async def _next(self) -> WatchEvent | None:
         """Return the next watch event, or None if the stream ended and must be reopened."""
         if self._stream is None:
-            self._stream = await self._client.open_watch(self._kind, self._name, self._version)
+            self._stream = await self._session.open_watch(self._call, self._version)
         line = await self._stream.next_line()
         if line is None:
             self._failures = 0 if self._stream.is_long_lived else self._failures + 1
             self._stop()
             return None
-        call = ApiRequest("watch", self._kind, self._client.namespace, self._name)
-        return decode_watch_event(call, line)
+        return decode_watch_event(self._call, line)
 
     def _stop(self) -> None:
         stream, self._stream = self._stream, None
         if stream is not None:
             stream.close()
-
-
-def _decode_write_response(call: ApiRequest, answer: ApiResponse) -> KubernetesObject:
-    written = decode_response(call, answer)
-    if written is None:
-        raise KubernetesOutcomeUnknown(f"The response to the {call} does not contain the object.")
-    return written

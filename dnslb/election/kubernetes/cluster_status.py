@@ -7,7 +7,7 @@ until it has acquired it.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import trio
 
@@ -21,33 +21,23 @@ from dnslb.net.clock import Clock
 _HANDOVER_COMMANDS = ("leadership_transfer", "leadership_transfer_to_server", "shutdown")
 
 
+@dataclass(frozen=True)
 class KubernetesCluster:
-    """This instance's view of the cluster, derived from the Lease.
+    """This instance's view of the cluster, derived from the Lease."""
 
-    ``lease`` returns this instance's current lease, if any. ``takes_part`` is False in a dry run.
-    """
-
-    def __init__(
-        self,
-        identity: LeaseIdentity,
-        version: str,
-        contest: LeaseElection,
-        clock: Clock,
-        lease: Callable[[], Lease | None],
-        *,
-        takes_part: bool,
-    ) -> None:
-        self._identity = identity
-        self._version = version
-        self._contest = contest
-        self._clock = clock
-        self._lease = lease
-        self._takes_part = takes_part
+    identity: LeaseIdentity
+    version: str
+    contest: LeaseElection
+    clock: Clock
+    lease: Callable[[], Lease | None]
+    """Returns this instance's current lease, if any."""
+    takes_part: bool
+    """False in a dry run."""
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         """Reject every Raft command, explaining that it needs Raft election."""
         await trio.lowlevel.checkpoint()
-        identity = self._identity
+        identity = self.identity
         sentence = (
             f"the Raft command {command.name} needs --election raft; this instance runs with "
             f"--election k8s, where the Lease {identity.subject} determines the leader and there "
@@ -62,18 +52,18 @@ class KubernetesCluster:
 
     def leader_name(self) -> str:
         """Return the instance id of the Lease holder, or "" if no holder is known."""
-        if self._lease() is not None:
-            return self._identity.instance_id
-        leader = self._contest.leader(self._clock.now().boot)
-        return "" if leader == self._identity.identity else instance_id_of(leader)
+        if self.lease() is not None:
+            return self.identity.instance_id
+        leader = self.contest.leader(self.clock.now().boot)
+        return "" if leader == self.identity.identity else instance_id_of(leader)
 
     def view(self) -> ClusterView:
-        identity, contest, leader = self._identity, self._contest, self.leader_name()
+        identity, contest, leader = self.identity, self.contest, self.leader_name()
         role = self._role(leader)
-        me = MemberView(identity.instance_id, "", "voter", role, True, self._version)
+        me = MemberView(identity.instance_id, "", "voter", role, True, self.version)
         members = [me]
         if leader and role != "leader":
-            heard_s = self._clock.now().boot - contest.changed_at
+            heard_s = self.clock.now().boot - contest.changed_at
             holder = MemberView(leader, "", "voter", "leader", False, "", last_contact_s=heard_s)
             # Show the holder as reachable: once its Lease expires, it is no longer listed at all.
             members.append(replace(holder, reached=True))
@@ -81,9 +71,9 @@ class KubernetesCluster:
         return ClusterView(role, term, (leader, "") if leader else None, tuple(members))
 
     def _role(self, leader: str) -> Role:
-        if self._lease() is not None:
+        if self.lease() is not None:
             return "leader"
-        if not self._takes_part or not self._contest.is_candidate:
+        if not self.takes_part or not self.contest.is_candidate:
             return "standby"
         return "follower" if leader else "candidate"
 

@@ -95,10 +95,6 @@ def own_data(found: KubernetesObject) -> Payload:
     return {key: value for key, value in found.payload.items() if key in keys}
 
 
-def is_immutable(found: KubernetesObject) -> bool:
-    return found.document.get("immutable") is True
-
-
 def encode_configmap(kept: ClaimedState, where: str) -> Payload:
     """Encode the state and its claim as ConfigMap data, compressed if necessary.
 
@@ -149,18 +145,16 @@ def decode_configmap(found: KubernetesObject, where: str, namespace: str) -> Cla
     packed = _payload_text(found.payload, PACKED)
     if packed is not None and state is None:
         saved = from_bytes(_decompress(packed, where, way_out), where, way_out)
-        return ClaimedState(saved, _parse_claim(claim, where, way_out))
-    if state is None:
+    elif state is None:
         raise StoreError(
             f"{where} has no {STATE}, so dnslb cannot load its state. dnslb never resets its "
             f"state automatically; {way_out}."
         )
-    saved = from_bytes(state.encode(), where, way_out)
-    additions = _payload_text(found.payload, ADDITIONS)
-    if additions is not None:
-        saved = join_formats(
-            saved, from_bytes(additions.encode(), f"{ADDITIONS} in {where}", way_out)
-        )
+    else:
+        saved = from_bytes(state.encode(), where, way_out)
+        if (additions := _payload_text(found.payload, ADDITIONS)) is not None:
+            rest = from_bytes(additions.encode(), f"{ADDITIONS} in {where}", way_out)
+            saved = join_formats(saved, rest)
     return ClaimedState(saved, _parse_claim(claim, where, way_out))
 
 
@@ -207,10 +201,9 @@ def _parse_claim(text: str | None, where: str, way_out: str) -> Claim | None:
     match text.split(" "):
         case [uid, term, nonce] if uid and nonce and term.isascii() and term.isdigit():
             return Claim(uid, int(term), nonce)
-        case _:
-            raise StoreError(
-                f"The record of the current leader (the claim) in {where} is malformed; {way_out}."
-            )
+    raise StoreError(
+        f"The record of the current leader (the claim) in {where} is malformed; {way_out}."
+    )
 
 
 def _payload_text(payload: Mapping[str, object], key: str) -> str | None:

@@ -22,7 +22,6 @@ from dnslb.election.kubernetes.lease import (
     PAUSE_S_MAX,
     LeaseElection,
     LeaseTenure,
-    NextCall,
     ReadLease,
     Wait,
     WriteLease,
@@ -74,12 +73,6 @@ CLAIM_S_MIN = 5.0
 """The minimum timeout for claiming the state. The Lease keeps being renewed meanwhile."""
 QUIESCE_S_MAX = 2.5
 RELEASE_S_MAX = 1.2
-CALLS, WATCH, STATE, STUCK = (
-    Kind.KUBERNETES,
-    Kind.KUBERNETES_WATCH,
-    Kind.LEASE_STATE,
-    Kind.LEASE_STUCK,
-)
 FAILURES_BEFORE_ALERT = 2
 """The number of consecutive failed API calls that raises an alert."""
 
@@ -162,28 +155,24 @@ class KubernetesElector:
                 self._publish_lease()
                 next_call = self._contest.next_call(self._now())
                 self._update_stuck_alert()
-                await self._execute(next_call)
+                if isinstance(next_call, Wait):
+                    await self._wait(next_call.until)
+                else:
+                    await self._call_api(next_call)
                 self._turned.set()
                 self._turned = trio.Event()
-
-    async def _execute(self, next_call: NextCall) -> None:
-        match next_call:
-            case Wait(until):
-                await self._wait(until)
-            case ReadLease() | WriteLease():
-                await self._call_api(next_call)
 
     def _update_stuck_alert(self) -> None:
         where, trouble = self._identity.subject, self._contest.trouble
         if trouble is None:
-            self._context.alerts.clear(STUCK)
+            self._context.alerts.clear(Kind.LEASE_STUCK)
             return
         sentence = (
             f"no instance can acquire the Lease {where}, so there is no leader and no failover: "
             f"{trouble}"
         )
         step = f"kubectl delete lease {self._identity.name} -n {self._identity.namespace}"
-        self._context.alerts.put("critical", STUCK, where, sentence, step)
+        self._context.alerts.put("critical", Kind.LEASE_STUCK, where, sentence, step)
 
     async def _wait(self, until_boot: float) -> None:
         """Sleep until ``until_boot``, or until a watch event arrives or our lease expires."""
@@ -202,9 +191,6 @@ class KubernetesElector:
             self._contest.invalidate_tenure(now)
         self._last = now
         return now
-
-    def _wake(self) -> None:
-        self._wakeup.set()
 
     # ------------------------------------------------------------------------ what is public
 
@@ -263,9 +249,11 @@ class KubernetesElector:
                 return True
             sentence = f"this instance acquired the Lease, but cannot update DNS: {error}"
             step = f"{next_step(error, self._identity.namespace)}; DNS is not updated until then"
-            self._context.alerts.put("critical", STATE, self._identity.subject, sentence, step)
+            self._context.alerts.put(
+                "critical", Kind.LEASE_STATE, self._identity.subject, sentence, step
+            )
             return False
-        self._context.alerts.clear(STATE)
+        self._context.alerts.clear(Kind.LEASE_STATE)
         # This instance may have lost the Lease while it was claiming the stored state. That is
         # safe, because `_publish_lease` checks the Lease again before it allows any DNS write.
         self._epoch, self._claimed = epoch, (holding.uid, holding.term)
@@ -316,7 +304,7 @@ class KubernetesElector:
 
     def _on_call_succeeded(self) -> None:
         self._failures = 0
-        self._context.alerts.clear(CALLS)
+        self._context.alerts.clear(Kind.KUBERNETES)
 
     def _on_call_failed(self, error: KubernetesError) -> None:
         """Handle a failed API call, and raise an alert if it was rejected or keeps failing.
@@ -333,32 +321,29 @@ class KubernetesElector:
             where = self._identity.subject
             sentence = f"the Lease {where} cannot be read or written. {error}"
             step = f"{next_step(error, self._identity.namespace)}; {_WITHOUT_LEASE}"
-            self._context.alerts.put("critical", CALLS, where, sentence, step)
+            self._context.alerts.put("critical", Kind.KUBERNETES, where, sentence, step)
 
     # ------------------------------------------------------------------------------ watching
 
     async def _watch_lease(self) -> None:
         """Watch the Lease for changes. Election still works without the watch, only more slowly."""
+        context, identity = self._context, self._identity
         while True:
             pause_s = self._contest.timing.retry_s
             try:
-                async with self._context.objects.watch(
-                    ObjectKind.LEASE, self._identity.name
-                ) as changes:
+                async with context.objects.watch(ObjectKind.LEASE, identity.name) as changes:
                     async for found in changes:
                         self._on_watch_event(found)
-                        self._context.alerts.clear(WATCH)
+                        context.alerts.clear(Kind.KUBERNETES_WATCH)
             except KubernetesError as error:
-                self._context.on_error()
+                context.on_error()
                 if isinstance(error, KubernetesRefusal):
                     sentence = (
                         "the Lease cannot be watched, so this instance polls it and takes "
                         f"over more slowly when the leader stops. {error}"
                     )
-                    step = next_step(error, self._identity.namespace)
-                    self._context.alerts.put(
-                        "warning", WATCH, self._identity.subject, sentence, step
-                    )
+                    where, step = identity.subject, next_step(error, identity.namespace)
+                    context.alerts.put("warning", Kind.KUBERNETES_WATCH, where, sentence, step)
                 if isinstance(error, KubernetesThrottled):
                     pause_s = max(pause_s, min(error.retry_after_s or 0.0, PAUSE_S_MAX))
             await trio.sleep(pause_s)
@@ -373,14 +358,14 @@ class KubernetesElector:
         self.seen.set(found)
         if self._contest.holder != before:
             self._log_holder_change()
-        self._wake()
+        self._wakeup.set()
 
     def _log_holder_change(self) -> None:
         holder = self._contest.holder
         if holder == self._identity.identity:
             return
         if holder:
-            self._context.alerts.clear(STATE)
+            self._context.alerts.clear(Kind.LEASE_STATE)
         who = f"{holder} holds" if holder else "no instance holds"
         self._context.note("lease", f"{who} the Lease {self._identity.subject}")
 
@@ -408,12 +393,10 @@ class KubernetesElector:
         if backs_off:
             pause_s, text = self._resignations.add(reason, now.mono)
         else:
-            pause_s, text = (
-                PAUSE_S_MIN,
-                (
-                    f"releasing the Lease for another instance to take over, because {reason}; "
-                    f"this instance will not try to reacquire it for {PAUSE_S_MIN:g} s"
-                ),
+            pause_s = PAUSE_S_MIN
+            text = (
+                f"releasing the Lease for another instance to take over, because {reason}; "
+                f"this instance will not try to reacquire it for {pause_s:g} s"
             )
         self._context.note("resigned", text)
         token = None if self._published is None else self._published.token
@@ -422,7 +405,7 @@ class KubernetesElector:
         if token is not None:
             await self._context.workers.quiesce(token)
         self._contest.allow_release()
-        self._wake()
+        self._wakeup.set()
 
     async def hand_over(self, successor: str) -> None:
         """Wait for in-flight writes, then release the Lease to the replica ``successor``.
@@ -441,7 +424,7 @@ class KubernetesElector:
         contest.give_up(self._clock.now().boot + contest.timing.duration_s, successor)
         self._publish_lease()
         contest.allow_release()
-        self._wake()
+        self._wakeup.set()
         with trio.move_on_after(contest.timing.deadline_s):
             while not contest.has_left:
                 await self._turned.wait()
@@ -469,7 +452,7 @@ class KubernetesElector:
         self._contest.allow_release()
         if self._call is not None:
             self._call.cancel()
-        self._wake()
+        self._wakeup.set()
         with trio.move_on_after(RELEASE_S_MAX):
             while not self._contest.has_left:
                 await self._turned.wait()

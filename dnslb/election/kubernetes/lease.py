@@ -213,7 +213,7 @@ class LeaseElection:
 
     - Candidate: it waits until the observed Lease has expired, then tries to acquire it.
     - Holder: it renews every retry period. `tenure_at` returns None once the renew deadline has
-      passed, but a late renewal continues the same term if nobody else has acquired the Lease.
+      passed, but a late renewal continues the same term unless another instance holds it by now.
     - Leaving (after `give_up`): it has no right to write, releases the Lease once `allow_release`
       is called, and becomes a candidate again at the given time.
 
@@ -437,17 +437,15 @@ class LeaseElection:
         return Wait(self._candidate_from)
 
     def _write(self, step: Step, now: Now, record: LeaseRecord) -> WriteLease:
-        time = micro_time(now.wall)
+        time, duration_s = micro_time(now.wall), self.timing.duration_s
         match step:
             case "renew":
-                record = replace(record, renewed=time, duration_s=self.timing.duration_s)
+                record = replace(record, renewed=time, duration_s=duration_s)
             case "release" if self._successor:
-                duration_s = self.timing.duration_s
                 record = LeaseRecord(self._successor, duration_s, time, time, record.transitions)
             case "release":
                 record = LeaseRecord("", RELEASED_S, time, time, record.transitions)
             case "acquire":
-                duration_s = self.timing.duration_s
                 record = LeaseRecord(self.identity, duration_s, time, time, record.transitions)
             case "create":
                 # client-go before 0.17 panics if acquireTime or renewTime is missing, so set both.
@@ -490,9 +488,8 @@ class LeaseElection:
                 self._own_writes = (_OwnLeaseUpdate(answer.uid, existing.resource_version, record),)
                 self._renew_at = sent.at + self.timing.retry_s
                 if self._candidate_from is None:
-                    self._holding = LeaseTenure(
-                        answer.uid, record.transitions, self._good_until(sent.at)
-                    )
+                    until = self._good_until(sent.at)
+                    self._holding = LeaseTenure(answer.uid, record.transitions, until)
             case "release":
                 self._own_writes = ()
 

@@ -40,7 +40,6 @@ from dnslb.election.kubernetes.configmap_codec import (
     ClaimedState,
     decode_configmap,
     encode_configmap,
-    is_immutable,
     own_data,
 )
 from dnslb.election.kubernetes.error_advice import next_step
@@ -254,9 +253,8 @@ class KubernetesStateStore:
             with trio.move_on_at(due):
                 await self._wakeup.wait()
             self._wakeup = trio.Event()
-            if not (
-                is_polling or self._has_watch_event or self._clock.now().mono >= self._probe_at
-            ):
+            is_probe_due = self._clock.now().mono >= self._probe_at
+            if not (is_polling or self._has_watch_event or is_probe_due):
                 continue
             self._has_watch_event = False
             if self._claim is None:
@@ -326,13 +324,8 @@ class KubernetesStateStore:
             return
         if self._claim is None:
             if isinstance(error, StoreError):
-                self._set_alert(
-                    (
-                        "critical",
-                        str(error),
-                        self._next_step(error, f"{_DNS_NOT_UPDATED} until then"),
-                    )
-                )
+                step = self._next_step(error, f"{_DNS_NOT_UPDATED} until then")
+                self._set_alert(("critical", str(error), step))
             else:
                 step = self._next_step(
                     error,
@@ -496,14 +489,13 @@ class KubernetesStateStore:
         """Return our claim and the seconds left on the lease, or raise `StoreError` if not the
         holder.
         """
-        claim, lease, now = self._claim, self._lease(), self._clock.now()
-        is_held = lease is not None and claim is not None and lease.term == claim.term
-        if claim is None or lease is None or not is_held or not lease.is_valid_at(now.boot):
+        claim, lease, at = self._claim, self._lease(), self._clock.now().boot
+        if claim is None or lease is None or lease.term != claim.term or not lease.is_valid_at(at):
             raise StoreError(
                 "This instance does not hold the Lease, so nothing was changed; `dnslbctl "
                 "status` shows the leader."
             )
-        return claim, lease.good_until_boot - now.boot
+        return claim, lease.good_until_boot - at
 
     # ----------------------------------------------------------------------------------- writing
 
@@ -540,7 +532,7 @@ class KubernetesStateStore:
             )
 
     def _refuse_immutable(self, found: KubernetesObject) -> None:
-        if is_immutable(found):
+        if found.document.get("immutable") is True:
             raise StoreImmutable(f"{self._description} is immutable.", self._name)
 
     async def _encoded(self, kept: ClaimedState) -> Payload:

@@ -11,8 +11,8 @@ replies to each request only once, and only if it came from the current holder.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import TypeVar
 
@@ -47,7 +47,6 @@ Each replica replies in an annotation with this key plus a dash and the replica'
 """
 _WAIT_S = (REPLY_S_MAX + ROUND_S) / 2
 _EDIT_S_MAX = 2.0
-_OTHERS_ASSUMED = 2
 
 Annotations = Mapping[str, JsonValue]
 T = TypeVar("T")
@@ -66,31 +65,25 @@ class _Reply:
     reply: ProbeReply
 
 
+@dataclass(eq=False)
 class LeaseSuccessors:
     """Implements `dnslb.election.interfaces.Successors`. Run `serve` on every replica."""
 
-    others = _OTHERS_ASSUMED
+    others = 2
     """The assumed number of other replicas, among which the rate limit for provider probes is
     divided.
 
     The real number is unknown, because a replica is invisible until it replies.
     """
 
-    def __init__(
-        self,
-        identity: LeaseIdentity,
-        objects: KubernetesObjects,
-        elector: KubernetesElector,
-        probe: Probe,
-    ) -> None:
-        self._identity = identity
-        self._objects = objects
-        self._elector = elector
-        self._probe = probe
-        self._numbers = count(1)
+    identity: LeaseIdentity
+    objects: KubernetesObjects
+    elector: KubernetesElector
+    probe: Probe
+    _numbers: Iterator[int] = field(default_factory=lambda: count(1), init=False)
 
     async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
-        asked = _Request(self._identity.identity, next(self._numbers), request)
+        asked = _Request(self.identity.identity, next(self._numbers), request)
         found: list[_Reply | None] = []
 
         def post(lease: KubernetesObject) -> Annotations | None:
@@ -111,26 +104,24 @@ class LeaseSuccessors:
         return dict(sorted(replies.items()))
 
     async def hand_over(self, member: str) -> str:
-        await self._elector.hand_over(member)
+        await self.elector.hand_over(member)
         return instance_id_of(member)
 
     async def serve(self) -> None:
         """Reply to probe requests from the Lease holder, until cancelled."""
-        seen, answered = self._elector.seen, None
+        seen, answered = self.elector.seen, None
         while True:
             revision = seen.revision
             asked = None if seen.value is None else _request_in(seen.value)
-            if asked is not None and asked != answered and asked.holder != self._identity.identity:
+            if asked is not None and asked != answered and asked.holder != self.identity.identity:
                 answered = asked
                 await self._reply(asked)
             await seen.wait_changed(revision)
 
     async def _reply(self, asked: _Request) -> None:
-        reply = await self._probe(asked.request)
-        key, text = (
-            f"{REQUEST}-{self._identity.nonce}",
-            _encode(_Reply(self._identity.identity, reply)),
-        )
+        reply = await self.probe(asked.request)
+        key = f"{REQUEST}-{self.identity.nonce}"
+        text = _encode(_Reply(self.identity.identity, reply))
 
         def add(lease: KubernetesObject) -> Annotations | None:
             return {**_annotations(lease), key: text} if _request_in(lease) == asked else None
@@ -144,25 +135,23 @@ class LeaseSuccessors:
         A failure only loses this round's replies; the elector alerts if the API server keeps
         failing.
         """
+        failure = "timed out"
         with trio.move_on_after(_EDIT_S_MAX):
             while True:
                 try:
-                    lease = await self._objects.read(ObjectKind.LEASE, self._identity.name)
+                    lease = await self.objects.read(ObjectKind.LEASE, self.identity.name)
                     if lease is not None and (annotations := edit(lease)) is not None:
-                        await self._objects.replace(_annotated(lease, annotations), lease.payload)
+                        await self.objects.replace(_annotated(lease, annotations), lease.payload)
                     return
                 except KubernetesConflict:
                     await trio.sleep(0.05)
                 except KubernetesError as error:
-                    log.warning(
-                        "cannot find out which instances can reach the DNS providers: reading "
-                        "or updating the Lease, where they report this, failed: %s",
-                        error,
-                    )
-                    return
+                    failure = f"failed: {error}"
+                    break
         log.warning(
             "cannot find out which instances can reach the DNS providers: reading or updating "
-            "the Lease, where they report this, timed out"
+            "the Lease, where they report this, %s",
+            failure,
         )
 
 
