@@ -18,7 +18,6 @@ from dnslb.election.raft.node import RaftNode
 from dnslb.election.resignation_backoff import ResignationBackoff
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.election.lease import FencingToken, Lease
-from dnslb.net.clock import Clock
 from dnslb.ports import PublishLease
 
 CATCH_UP_S = 2.0
@@ -50,7 +49,6 @@ class RaftElector:
     def __init__(
         self,
         node: RaftNode,
-        clock: Clock,
         workers: DnsWriters,
         *,
         owner_id: str,
@@ -60,7 +58,6 @@ class RaftElector:
     ) -> None:
         self.rank_successors = rank_successors
         self._node = node
-        self._clock = clock
         self._workers = workers
         self._owner_id = owner_id
         self._nonce = nonce
@@ -85,7 +82,7 @@ class RaftElector:
     def steady_lease(self) -> Lease | None:
         """The lease, unless it has expired or the leadership is being transferred."""
         lease = None if self._transfer_lock.locked() else self._published
-        return lease if lease and lease.is_valid_at(self._clock.now().boot) else None
+        return lease if lease and lease.is_valid_at(self._node.clock.now().boot) else None
 
     @property
     def _member(self) -> RaftMember:
@@ -97,7 +94,7 @@ class RaftElector:
         if self._publish is not None and lease != self._published:
             is_planned = self._transfer_lock.locked()
             if lease is None and not is_planned and self._is_leader_in(self._member.term):
-                self._lease_loss_times.append(self._clock.now().mono)
+                self._lease_loss_times.append(self._node.clock.now().mono)
             self.interruptions += lease is None
             self._published = lease
             self._publish(lease)
@@ -106,11 +103,11 @@ class RaftElector:
         if lease is not None or self._member.role != "leader" or self._resigned_term >= 0:
             self._no_lease_since_mono = math.inf
         elif self._no_lease_since_mono == math.inf:
-            self._no_lease_since_mono = self._clock.now().mono
+            self._no_lease_since_mono = self._node.clock.now().mono
 
     def is_lease_unstable(self) -> bool:
         """Return whether this leader often lacks a lease because its quorum is too slow."""
-        now, losses = self._clock.now().mono, self._lease_loss_times
+        now, losses = self._node.clock.now().mono, self._lease_loss_times
         is_often = len(losses) == UNSTEADY_LOSSES and now - losses[0] < UNSTEADY_S
         return self._member.role == "leader" and (
             is_often or now - self._no_lease_since_mono > LACKING_S
@@ -118,14 +115,13 @@ class RaftElector:
 
     def _lease(self) -> Lease | None:
         """Return the current lease, and schedule a wake-up for when it starts or expires."""
-        member, now = self._member, self._clock.now()
+        member, now = self._member, self._node.clock.now()
         span = member.lease()
         due_boot = math.inf
         lease = None
         if span is not None and member.term != self._resigned_term:
             if span.holds(now.boot):
-                token = self._token(member)
-                lease = Lease(member.id, token, span.ends_at)
+                lease = Lease(member.id, self._token(member), span.ends_at)
                 due_boot = span.ends_at
             elif now.boot < span.begins_at:
                 due_boot = span.begins_at
@@ -151,7 +147,7 @@ class RaftElector:
             self.after_event()
             with self._sleep_scope:
                 await trio.sleep_forever()
-            if self._clock.now().mono >= self._step_down_at:
+            if self._node.clock.now().mono >= self._step_down_at:
                 self._step_down_at = math.inf
                 self._node.step_down()
 
@@ -170,7 +166,7 @@ class RaftElector:
         This or another member can then try again in a new term.
         """
         await trio.lowlevel.checkpoint()
-        member, now = self._member, self._clock.now()
+        member, now = self._member, self._node.clock.now()
         if member.role != "leader" or self._resigned_term == member.term:
             return
         pause_s, text = self._resignations.add(reason, now.mono)
@@ -212,6 +208,11 @@ class RaftElector:
             self.interruptions += 1
             return await self._hand_over(targets)
 
+    async def hand_over_because(self, target: str | None, why: str) -> None:
+        """Transfer the leadership as `hand_over` does, and log the transfer with its reason."""
+        successor, term = await self.hand_over(target)
+        self._note("transfer", f"leadership transferred to {successor} (term {term}): {why}")
+
     async def _hand_over(self, targets: Sequence[str]) -> tuple[str, int]:
         member, timings = self._member, self._member.settings.timings
         if member.role != "leader":
@@ -232,9 +233,8 @@ class RaftElector:
         with trio.move_on_after(2 * timings.election_s_max):
             while member.leader in (None, member.id) or member.term == term:
                 await self._node.wait_event()
-            leader = member.leader
-            assert leader is not None
-            return leader, member.term
+            assert member.leader is not None
+            return member.leader, member.term
         raise NoLeader(
             f"The leadership transfer to {successor} started, but no new leader is elected "
             f"yet. Check `dnslbctl status`, and try again if {successor} has not taken over."
@@ -248,7 +248,7 @@ class RaftElector:
         writes before the successor is sent the `TimeoutNow` message.
         """
         member = self._member
-        began_mono = self._clock.now().mono
+        began_mono = self._node.clock.now().mono
         deadline = began_mono + CATCH_UP_S
         while True:
             if not self._is_leader_in(term):
@@ -257,7 +257,7 @@ class RaftElector:
                     "status` shows the current leader."
                 )
             member.transfer.freeze_reason = "A leadership transfer is in progress; try again."
-            now = self._clock.now().mono
+            now = self._node.clock.now().mono
             tried = targets[:1] if now < began_mono + PREFERRED_S else targets
             ready = (one for one in tried if member.match_of(one) == member.journal.last)
             try:
@@ -280,16 +280,9 @@ class RaftElector:
         if member.role == "leader" and others:
             with trio.move_on_after(LEAVE_S_MAX):
                 try:
-                    successor, term = await self.hand_over(None)
-                    self._note(
-                        "transfer",
-                        f"leadership transferred to {successor} (term {term}): this member is "
-                        "shutting down",
-                    )
+                    await self.hand_over_because(None, "this member is shutting down")
                     return
-                except CommandRefused as refused:
-                    self._note(
-                        "transfer", f"shutting down without a leadership transfer: {refused}"
-                    )
+                except CommandRefused as error:
+                    self._note("transfer", f"shutting down without a leadership transfer: {error}")
         if member.role == "leader":
             self._node.step_down()

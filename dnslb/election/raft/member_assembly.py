@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 import secrets
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -22,7 +23,6 @@ from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftConfiguration
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.membership.admin import (
     READ_ONLY,
-    AsyncOperations,
     MembershipChanges,
     RaftCommands,
 )
@@ -184,83 +184,18 @@ class RaftElection:
     def _build(
         self, options: MemberOptions, rng: random.Random, dial: Dial, prove: VerifyPeer
     ) -> None:
-        clock, around = self._clock, self._around
+        clock, around, note = self._clock, self._around, self._around.note
         # The nonce is random, so that a clone of the whole cluster gets different fencing tokens.
         nonce = secrets.token_hex(8)
         self._journal.begin_run(nonce)
         self._began_at_term = self._journal.hard_state.term
-        self.machine = ReplicatedStateMachine()
-        self.node = self._make_node(options, rng, dial, prove)
-        self.store = RaftStateStore(self.node, self.machine, clock, nonce)
-        self.elector = RaftElector(
-            self.node,
-            clock,
-            around.workers,
-            owner_id=options.owner_id,
-            nonce=nonce,
-            note=around.note,
-            rank_successors=lambda: rank_successors(self.node, self.status.poller),
-        )
-        self._membership = MembershipChanges(self.node, clock)
-        self._operations = AsyncOperations()
-        self._forwarding = LeaderForwarding(self.node, self, around.note)
-        self.successors = RaftSuccessors(self.node, self._forwarding, self.elector, around.probe)
-        self.router = CommandRouter(
-            self.node, self.machine, self.elector, self._forwarding, clock, self._perform_durably
-        )
-        send = self._forwarding.send
-        self._cluster_bootstrap = ClusterBootstrap(
-            self.node,
-            self._membership,
-            clock,
-            options.first_members,
-            may_found=not self._stopped_sibling,
-        )
-        self._removals = RemovalNotices(self.node, clock, around.note, send)
-        self._commands = RaftCommands(
-            self.node,
-            clock,
-            self.elector,
-            self._membership,
-            self._forwarding,
-            self._operations,
-            self._removals,
-            note=around.note,
-            stop=around.stop,
-        )
-        self.source = ReportRelay(clock, send)
-        self.status = ClusterStatus(
-            options.me,
-            self.node,
-            self._membership,
-            around.note,
-            self._forwarding,
-            self._removals,
-            self._cluster_bootstrap,
-            sibling=self._stopped_sibling,
-            dry_run=options.dry_run,
-            is_lease_unstable=self.elector.is_lease_unstable,
-        )
-        self._dry_run = options.dry_run
-        if options.dry_run:
-            # Apply the committed entries. No election is due yet, so this sends no messages.
-            self.node.member.tick(clock.now())
-        self._connected: frozenset[str] = frozenset()
-        self._agreed: tuple[str, tuple[str, ...]] = ("", ())
-        self._active_configuration = RaftConfiguration()
-        self.voters: tuple[str, ...] = ()
-        self._update_voters()
-
-    def _make_node(
-        self, options: MemberOptions, rng: random.Random, dial: Dial, prove: VerifyPeer
-    ) -> RaftNode:
+        self.machine = machine = ReplicatedStateMachine()
         settings = RaftSettings(
             PROFILES[options.profile], COMMAND_VERSION, compacts_in_background=True
         )
-        now = self._clock.now()
-        return RaftNode(
-            RaftMember(options.me.id, self._journal, self.machine, settings, rng, now),
-            self._clock,
+        self.node = node = RaftNode(
+            RaftMember(options.me.id, self._journal, machine, settings, rng, clock.now()),
+            clock,
             on_change=self._after_event,
             on_refusal=self._on_connection_failure,
             on_peer_message=self._receive,
@@ -270,6 +205,48 @@ class RaftElection:
             address=options.me.address,
             moved=options.moved,
         )
+        self.store = RaftStateStore(node, machine, nonce)
+        self.elector = elector = RaftElector(
+            node,
+            around.workers,
+            owner_id=options.owner_id,
+            nonce=nonce,
+            note=note,
+            rank_successors=lambda: rank_successors(node, self.status.poller),
+        )
+        self._membership = membership = MembershipChanges(node)
+        self._forwarding = forwarding = LeaderForwarding(node, self, note)
+        self.successors = RaftSuccessors(node, forwarding, elector, around.probe)
+        self.router = CommandRouter(node, machine, elector, forwarding, self._perform_durably)
+        self._cluster_bootstrap = ClusterBootstrap(
+            node, membership, options.first_members, may_bootstrap=not self._stopped_sibling
+        )
+        self._removals = removals = RemovalNotices(node, note, forwarding.send)
+        self._commands = RaftCommands(
+            node, elector, membership, forwarding, removals, note, around.stop
+        )
+        self.source = ReportRelay(clock, forwarding.send)
+        self.status = ClusterStatus(
+            options.me,
+            node,
+            membership,
+            note,
+            forwarding,
+            removals,
+            self._cluster_bootstrap,
+            sibling=self._stopped_sibling,
+            dry_run=options.dry_run,
+            is_lease_unstable=elector.is_lease_unstable,
+        )
+        self._dry_run = options.dry_run
+        if options.dry_run:
+            # Apply the committed entries. No election is due yet, so this sends no messages.
+            node.member.tick(clock.now())
+        self._connected: frozenset[str] = frozenset()
+        self._agreed: tuple[str, tuple[str, ...]] = ("", ())
+        self._active_configuration = RaftConfiguration()
+        self.voters: tuple[str, ...] = ()
+        self._update_voters()
 
     def close(self) -> None:
         """Close the database and unlock the state directory."""
@@ -284,7 +261,7 @@ class RaftElection:
         Raises `StoreError` or `RaftInvariantError` on a fatal error.
         """
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._operations.run)
+            nursery.start_soon(self._commands.operations.run)
             nursery.start_soon(self._forwarding.run)
             nursery.start_soon(self.status.run, self._around.alerts)
             nursery.start_soon(self.status.poll_peers)
@@ -319,7 +296,7 @@ class RaftElection:
             self._check_agreement()
 
     def _check_agreement(self) -> None:
-        without_cname = tuple(self.node.members_not_announcing(CNAME_SINCE))
+        without_cname = tuple(self.node.members_lacking_version(CNAME_SINCE))
         agreed = self.status.members.agreed_digest(self.voters), without_cname
         if agreed != self._agreed:
             self._agreed = agreed
@@ -403,15 +380,10 @@ class RaftElection:
             if member.role != "leader" or not others:
                 continue
             ranked = (one for one in await self.elector.rank_successors() if one in others)
-            try:
-                successor, term = await self.elector.hand_over(next(ranked, others[0]))
-            except CommandRefused:
-                continue
             why = f"the configuration of {member.id} has an error"
-            self._around.note(
-                "transfer", f"leadership transferred to {successor} (term {term}): {why}"
-            )
-            return
+            with suppress(CommandRefused):
+                await self.elector.hand_over_because(next(ranked, others[0]), why)
+                return
 
     # ----------------------------------------------------------------------- commands and reads
 
@@ -471,7 +443,7 @@ class RaftElection:
 
     async def snapshot(self) -> Backup:
         """Return the replicated state for a backup. Raises `CommandRefused` if it is empty."""
-        return await take_backup(self.node, self.machine, self.execute, self._clock)
+        return await take_backup(self.node, self.machine, self.execute)
 
     async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
         """Send a query to every other member, and return each one's own response."""

@@ -240,19 +240,18 @@ class RaftNode:
         unless the cluster has already used that version (``spoken`` is the highest one used). A
         cancelled caller does not learn the result.
         """
-        behind = self._members_lacking_version(version, spoken)
-        if behind:
+        if behind := self.members_lacking_version(version, spoken):
             raise CommandRefused(
                 f"{', '.join(behind)} may be running a dnslb version too old for this change "
                 f"(command version {version}): upgrade dnslb on all members first."
             )
         return await self._propose(*(regular_command(one, version) for one in parts))
 
-    def is_version_supported(self, version: int, spoken: int) -> bool:
-        """Return whether all members support the command ``version``, as `propose` requires."""
-        return not self._members_lacking_version(version, spoken)
+    def members_lacking_version(self, version: int, spoken: int = 0) -> list[str]:
+        """Return the members that have announced a version lower than ``version``, or none yet.
 
-    def _members_lacking_version(self, version: int, spoken: int) -> list[str]:
+        There are none if the cluster has used that version (``spoken`` is the highest one used).
+        """
         if version <= spoken:
             return []
         return [one for one in self._others() if self.peer_command_version(one) < version]
@@ -260,10 +259,6 @@ class RaftNode:
     def members_older_than(self, version: int) -> list[str]:
         """Return the members that have announced a command version lower than ``version``."""
         return [one for one in self._others() if self._versions.get(one, version) < version]
-
-    def members_not_announcing(self, version: int) -> list[str]:
-        """Return the members that have announced a version lower than ``version``, or none yet."""
-        return self._members_lacking_version(version, 0)
 
     async def propose_opaque(self, data: bytes) -> ProposalResult:
         """Propose a log entry that the state machine ignores.

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, Protocol, Self, TypeVar
 
@@ -193,7 +193,6 @@ OPAQUE entries are stored in the log but have no effect.
 
 COMMAND_BYTES_MAX = 1024 * 1024
 STATE_BYTES_MAX = 64 * 1024 * 1024
-VERSION_MAX = 255
 
 
 class RaftEntry(NamedTuple):
@@ -452,7 +451,7 @@ class RaftLog:
         self._changes = [one for one in self._changes if one[0] < index]
         self._rewrite_from = min(self._rewrite_from, index)
 
-    def _read_changes(self, entries: list[RaftEntry] | tuple[RaftEntry, ...]) -> None:
+    def _read_changes(self, entries: Sequence[RaftEntry]) -> None:
         for entry in entries:
             change = configuration_change(entry.command)
             if change is not None:

@@ -22,7 +22,7 @@ from dnslb.election.raft.node import RaftNode, await_outcome
 from dnslb.election.raft.peers.forwarding import LeaderForwarding
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader
 from dnslb.model.election.cluster import ClusterCommand, ClusterReply, Role
-from dnslb.net.clock import Clock, mono_s
+from dnslb.net.clock import mono_s
 
 POLL_S = 0.02
 READY_S = 3.0
@@ -51,9 +51,8 @@ class MembershipChanges:
     after it has caught up with the log; if it does not, the change is rolled back.
     """
 
-    def __init__(self, node: RaftNode, clock: Clock) -> None:
+    def __init__(self, node: RaftNode) -> None:
         self._node = node
-        self._clock = clock
         self._lock = trio.Lock()
         # The ids of the members that are catching up before their promotion to voter.
         self.staged: frozenset[str] = frozenset()
@@ -124,20 +123,15 @@ class MembershipChanges:
             return own
         taken = [one.id for one in self._configuration.members if one.address == address]
         if taken and taken != [member_id]:
-            gone = (
-                ""
-                if taken[0] in self._living()
-                else (
+            refusal = f"{address} is already the address of the member {taken[0]}"
+            if taken[0] not in self._living():
+                refusal += (
                     ", which is not responding. To replace it, run `dnslbctl raft remove-server "
                     f"{taken[0]}` first"
                 )
-            )
-            raise CommandRefused(
-                f"{address} is already the address of the member {taken[0]}{gone}."
-            )
-        _validated_member(
-            member_id, address, suffrage, "0"
-        )  # Validate the id and address before connecting.
+            raise CommandRefused(f"{refusal}.")
+        # Validate the id and address before connecting.
+        _validated_member(member_id, address, suffrage, "0")
         try:
             hello = await self._node.transport.probe(member_id, address)
         except ProbeFailed as e:
@@ -197,7 +191,7 @@ class MembershipChanges:
         """Make a voter a non-voter, which still receives the log."""
         async with self._lock:
             await self._check_preconditions(previous_index)
-            before = self._require_member(member_id)
+            before = _require_member(self._configuration, member_id)
             if before.suffrage == "nonvoter":
                 return self._node.member.journal.configuration_index
             await self._check_electable(self._configuration.voters - {member_id})
@@ -208,13 +202,11 @@ class MembershipChanges:
         """Remove a member from the cluster. Does nothing if it was already removed."""
         async with self._lock:
             await self._check_preconditions(previous_index)
-            node = self._node
-            was_there = member_id in node.removed_members or node.member.journal.had_member(
-                member_id
-            )
+            journal = self._node.member.journal
+            was_there = member_id in self._node.removed_members or journal.had_member(member_id)
             if was_there and self._configuration.find(member_id) is None:
-                return node.member.journal.configuration_index
-            self._require_member(member_id)
+                return journal.configuration_index
+            _require_member(self._configuration, member_id)
             await self._check_electable(self._configuration.voters - {member_id})
             return await self._change(self._configuration.without(member_id))
 
@@ -255,20 +247,6 @@ class MembershipChanges:
     def _configuration(self) -> RaftConfiguration:
         return self._node.member.configuration
 
-    def _require_member(self, member_id: str) -> RaftServer:
-        found = self._configuration.find(member_id)
-        if found is None:
-            raise CommandRefused(
-                f"{member_id} is not a member; `dnslbctl members` lists the members."
-            )
-        return found
-
-    def _refuse_unless_leading(self) -> None:
-        member = self._node.member
-        if member.role != "leader":
-            where = f"; the leader is {member.leader}" if member.leader else ""
-            raise CommandRefused(f"{member.id} is not the leader{where}.")
-
     async def _check_preconditions(self, previous_index: int) -> None:
         """Check the preconditions of a membership change, and raise `CommandRefused` if one fails.
 
@@ -278,8 +256,10 @@ class MembershipChanges:
         member = self._node.member
         with trio.move_on_after(READY_S):
             await self._poll_until(lambda: member.role != "leader" or member.ready)
-        self._refuse_unless_leading()
-        now = self._node.member.journal.configuration_index
+        if member.role != "leader":
+            where = f"; the leader is {member.leader}" if member.leader else ""
+            raise CommandRefused(f"{member.id} is not the leader{where}.")
+        now = member.journal.configuration_index
         if previous_index not in (0, now):
             raise CommandRefused(
                 f"PREVIOUS_INDEX is {previous_index}, but the membership last changed at log "
@@ -290,7 +270,7 @@ class MembershipChanges:
     def _living(self) -> frozenset[str]:
         """Return this leader and the members that responded within the election timeout."""
         member = self._node.member
-        since = self._clock.now().mono - member.settings.timings.election_s_min
+        since = self._node.clock.now().mono - member.settings.timings.election_s_min
         ids = (one.id for one in self._configuration.members)
         heard = (one for one in ids if (member.replication.heard_at(one) or since - 1) >= since)
         return frozenset({member.id, *heard})
@@ -307,6 +287,13 @@ class MembershipChanges:
     async def _poll_until(self, condition: Callable[[], bool]) -> None:
         while not condition():  # noqa: ASYNC110 (several sources, and rarely asked)
             await trio.sleep(POLL_S)
+
+
+def _require_member(configuration: RaftConfiguration, member_id: str) -> RaftServer:
+    found = configuration.find(member_id)
+    if found is None:
+        raise CommandRefused(f"{member_id} is not a member; `dnslbctl members` lists the members.")
+    return found
 
 
 def _validated_member(
@@ -454,15 +441,14 @@ class RaftCommands:
     """
 
     node: RaftNode
-    clock: Clock
     elector: RaftElector
     membership: MembershipChanges
     forwarding: LeaderForwarding
-    operations: AsyncOperations
     removals: RemovalNotices
     note: EventRecorder
     stop: Callable[[], None]
     """Asks the daemon to shut down."""
+    operations: AsyncOperations = field(default_factory=AsyncOperations, init=False)
     _is_stopping: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
@@ -491,9 +477,6 @@ class RaftCommands:
         await trio.lowlevel.checkpoint()
         self._check(command)
         if command.name in LEADER_COMMANDS:
-            if command.name in TOKEN_COMMANDS and self.operations.has_token(command.arguments[0]):
-                # A former leader still has the results of the operations that it started.
-                return await self.execute_as_leader(command)
             return await self._route_to_leader(command)
         if command.name == "leader":
             return await self._leader()
@@ -514,8 +497,9 @@ class RaftCommands:
             )
 
     async def _route_to_leader(self, command: ClusterCommand) -> ClusterReply:
-        leader = await self.forwarding.find_leader()
-        if leader != self.node.member.id:
+        # A former leader still has the results of the operations that it started.
+        is_own = command.name in TOKEN_COMMANDS and self.operations.has_token(command.arguments[0])
+        if not is_own and (leader := await self.forwarding.find_leader()) != self.node.member.id:
             return await self.forwarding.forward_raft_command(leader, command)
         return await self.execute_as_leader(command)
 
@@ -554,7 +538,7 @@ class RaftCommands:
         member_id, address, previous = command.arguments
         suffrage: Suffrage = "voter" if command.name == "add_voter" else "nonvoter"
         before = self.node.member.journal.configuration_index
-        previous_index = _parse_index(previous, "previous_index")
+        previous_index = _parse_previous_index(previous)
         index = await self.membership.add(
             member_id, address, suffrage, previous_index=previous_index
         )
@@ -565,12 +549,11 @@ class RaftCommands:
 
     async def _remove_or_demote(self, command: ClusterCommand) -> ClusterReply:
         member_id, previous = command.arguments
-        previous_index = _parse_index(previous, "previous_index")
+        previous_index = _parse_previous_index(previous)
         if member_id == self.node.member.id:
             return await self._remove_self(command)
-        membership = self.membership
         removes = command.name == "remove_server"
-        take = membership.remove if removes else membership.demote
+        take = self.membership.remove if removes else self.membership.demote
         before = self.node.member.journal.configuration_index
         index = await take(member_id, previous_index=previous_index)
         if index == before:
@@ -610,11 +593,7 @@ class RaftCommands:
         member, target = self.node.member, None
         if command.arguments:
             target, address = command.arguments
-            known = member.configuration.find(target)
-            if known is None:
-                raise CommandRefused(
-                    f"{target} is not a member; `dnslbctl members` lists the members."
-                )
+            known = _require_member(member.configuration, target)
             if known.address != address:
                 raise CommandRefused(f"the address of {target} is {known.address}, not {address}")
             if known.suffrage != "voter":
@@ -680,7 +659,7 @@ class RaftCommands:
 
         On the leader itself, this is the time since a quorum last responded.
         """
-        member, now = self.node.member, self.clock.now().mono
+        member, now = self.node.member, self.node.clock.now().mono
         if member.role != "leader":
             at = member.elections.last_contact_at
             return None if at is None else now - at
@@ -699,7 +678,7 @@ class RaftCommands:
         age_s = self._contact_age_s()
         if age_s is None:
             raise CommandRefused("no contact with a leader since this member started")
-        nano = int((self.clock.now().wall - age_s) * 1e9)
+        nano = int((self.node.clock.now().wall - age_s) * 1e9)
         return ClusterReply((f"unix_nano: {nano}",), {"unix_nano": nano})
 
     def _snapshot(self) -> ClusterReply:
@@ -741,9 +720,9 @@ def _index_reply(index: int, *comments: str) -> ClusterReply:
     return ClusterReply((f"index: {index}", *comments), {"index": index})
 
 
-def _parse_index(text: str, name: str) -> int:
+def _parse_previous_index(text: str) -> int:
     if not (text.isascii() and text.isdecimal()) or len(text) > 18:
-        raise CommandRefused(f"{name}: expected a whole number, not {text[:40]!r}")
+        raise CommandRefused(f"previous_index: expected a whole number, not {text[:40]!r}")
     return int(text)
 
 

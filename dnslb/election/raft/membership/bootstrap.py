@@ -29,7 +29,6 @@ from dnslb.election.raft.network.handshake import (
 from dnslb.election.raft.node import RaftNode
 from dnslb.errors import CommandRefused
 from dnslb.model.election.lease import next_epoch
-from dnslb.net.clock import Clock
 
 PROBE_INTERVAL_S = 0.5
 """The interval between attempts to reach the missing members."""
@@ -50,26 +49,24 @@ class ClusterBootstrap:
     """One initial member's part in bootstrapping the cluster.
 
     ``first_members`` maps each initial member's id to its address, and is empty without
-    ``-raft-first-members``. ``may_found`` is False if this member must not bootstrap, because it
-    may be an existing member under a new name.
+    ``-raft-first-members``. ``may_bootstrap`` is False if this member must not bootstrap, because
+    it may be an existing member under a new name.
     """
 
     def __init__(
         self,
         node: RaftNode,
         membership: MembershipChanges,
-        clock: Clock,
         first_members: Mapping[str, str],
         *,
-        may_found: bool,
+        may_bootstrap: bool,
     ) -> None:
         self._node = node
         self._membership = membership
-        self._clock = clock
         me = node.member.id
         self._others = {one: at for one, at in first_members.items() if one != me}
         self.is_planned = me in first_members
-        self._is_bootstrap_member = may_found and me == min(first_members, default=None)
+        self._is_bootstrap_member = may_bootstrap and me == min(first_members, default=None)
         self._address = first_members.get(me, "")
         self._failures: dict[str, ConnectionFailure] = {}
         self._peers_with_cluster_id: dict[str, tuple[float, str]] = {}
@@ -98,7 +95,7 @@ class ClusterBootstrap:
                 nursery.start_soon(self._probe_member, one, address)
 
     async def _probe_member(self, peer: str, address: str) -> None:
-        since, _ = self._peers_with_cluster_id.pop(peer, (self._clock.now().mono, ""))
+        since, _ = self._peers_with_cluster_id.pop(peer, (self._node.clock.now().mono, ""))
         try:
             hello = await self._node.transport.probe(peer, address)
         except ProbeFailed as refused:
@@ -127,33 +124,33 @@ class ClusterBootstrap:
         )
 
     async def _finish_bootstrap(self) -> None:
-        """As the leader, promote all initial members to voters, and then set the first epoch."""
+        """Promote all initial members to voters, and then set the first epoch."""
         for one in self._nonvoters():
             with suppress(CommandRefused):
                 await self._membership.add(one.id, one.address, "voter")
         if not self._nonvoters():
             await trio.sleep(OLD_LEASE_S)
             with suppress(CommandRefused):
-                wall = self._clock.now().wall
+                wall = self._node.clock.now().wall
                 await self._membership.raise_epoch(next_epoch(wall, BOOTSTRAP_EPOCH))
 
     def _nonvoters(self) -> tuple[RaftServer, ...]:
         members = self._node.member.configuration.members
         return tuple(one for one in members if one.suffrage == "nonvoter")
 
-    # --------------------------------------------------------------------------------- for people
+    # ------------------------------------------------------------------------------------- alerts
 
     def waiting_alert(self) -> alert_text.AlertText | None:
         """Return an alert about what the bootstrap is waiting for, or None."""
         member = self._node.member
         if member.configuration.cluster_id:
             names = [one.id for one in self._nonvoters()]
-            is_founding = member.configuration.epoch == BOOTSTRAP_EPOCH
-            return alert_text.bootstrap_incomplete_alert(names) if is_founding and names else None
+            is_incomplete = member.configuration.epoch == BOOTSTRAP_EPOCH
+            return alert_text.bootstrap_incomplete_alert(names) if is_incomplete and names else None
         if self._peers_with_cluster_id:
             there = min(self._peers_with_cluster_id)
             since, cluster_id = self._peers_with_cluster_id[there]
-            if self._clock.now().mono < since + OTHER_CLUSTER_GRACE_S:
+            if self._node.clock.now().mono < since + OTHER_CLUSTER_GRACE_S:
                 return None
             return alert_text.missed_bootstrap_alert(member.id, self._address, there, cluster_id)
         if not self._failures:

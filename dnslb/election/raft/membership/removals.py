@@ -14,7 +14,6 @@ from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.network.handshake import ConnectionFailure
 from dnslb.election.raft.network.peer_messages import MemberRemovedMessage, PeerMessage
 from dnslb.election.raft.node import RaftNode
-from dnslb.net.clock import Clock
 
 REMEMBERED_MAX = 64
 
@@ -28,12 +27,10 @@ class RemovalNotices:
     def __init__(
         self,
         node: RaftNode,
-        clock: Clock,
         note: EventRecorder,
         send: Callable[[str, PeerMessage], None],
     ) -> None:
         self._node = node
-        self._clock = clock
         self._note = note
         self._send = send
         self._own_removal: tuple[float, str] | None = None
@@ -50,7 +47,7 @@ class RemovalNotices:
             self._mark_self_removed(f"{removal.id} was removed from the cluster {words}")
 
     def _remember(self, removal: MemberRemovedMessage) -> str:
-        at = to_time(round(self._clock.now().wall - removal.age_s))
+        at = to_time(round(self._node.clock.now().wall - removal.age_s))
         words = f"by {removal.by} at {at}"
         known = self._node.removed_members
         known.pop(removal.id, None)
@@ -70,7 +67,7 @@ class RemovalNotices:
 
     def _mark_self_removed(self, sentence: str) -> None:
         is_news = self.own_removal_message is None
-        self._own_removal = (self._clock.now().mono, sentence)
+        self._own_removal = (self._node.clock.now().mono, sentence)
         if is_news:
             self._note("membership", sentence)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 
 import trio
 
@@ -20,7 +21,7 @@ from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.errors import CommandInDoubt, CommandRefused, InvalidValue, NoLeader, NotLeader
 from dnslb.model.command_stamp import Stamp, earliest
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.net.clock import Clock, mono_s
+from dnslb.net.clock import mono_s
 
 STAMP = "command-stamp"
 """The path of the query for a stamp. Older releases reject it as an unknown load balancer."""
@@ -30,27 +31,16 @@ _PROMPT_S = 0.1
 _STAMPS_MAX = 3
 
 
+@dataclass(frozen=True)
 class CommandRouter:
-    """Stamps and runs operator commands on the leader, which may be this member.
+    """Stamps and runs operator commands on the leader, which may be this member."""
 
-    ``perform`` runs a command in this process.
-    """
-
-    def __init__(
-        self,
-        node: RaftNode,
-        machine: ReplicatedStateMachine,
-        elector: RaftElector,
-        forwarding: LeaderForwarding,
-        clock: Clock,
-        perform: Perform,
-    ) -> None:
-        self._node = node
-        self._machine = machine
-        self._elector = elector
-        self._forwarding = forwarding
-        self._clock = clock
-        self._perform = perform
+    node: RaftNode
+    machine: ReplicatedStateMachine
+    elector: RaftElector
+    forwarding: LeaderForwarding
+    run_locally: Perform
+    """Runs a command in this process."""
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
         """Implements `dnslb.ports.Operations.stamp`."""
@@ -58,7 +48,7 @@ class CommandRouter:
         with trio.move_on_after(timeout_s):
             while len(stamps) < _STAMPS_MAX and self._is_in_cluster:
                 with suppress(NoLeader, NotLeader):
-                    leader, asked_mono = await self._forwarding.find_leader(), mono_s()
+                    leader, asked_mono = await self.forwarding.find_leader(), mono_s()
                     stamps.append(await self._stamp_at(leader, asked_mono - issued_mono))
                     if mono_s() - asked_mono < _PROMPT_S:
                         break
@@ -67,10 +57,10 @@ class CommandRouter:
 
     async def _stamp_at(self, leader: str, age_s: float) -> Stamp | None:
         """Return the leader's stamp, or None if it makes none. Raises `NoLeader` or `NotLeader`."""
-        if leader == self._node.member.id:
+        if leader == self.node.member.id:
             return self._stamp_here(age_s)
         try:
-            text = await self._forwarding.forward_query(leader, STAMP, {"age_s": repr(age_s)})
+            text = await self.forwarding.forward_query(leader, STAMP, {"age_s": repr(age_s)})
             return Stamp.from_text(text.decode())
         except (NoLeader, NotLeader):
             raise
@@ -82,10 +72,10 @@ class CommandRouter:
         return self._stamp_here(float(parameters["age_s"])).to_text().encode()
 
     def _stamp_here(self, age_s: float) -> Stamp:
-        if (lease := self._elector.steady_lease) is None:
+        if (lease := self.elector.steady_lease) is None:
             raise self._no_lease()
-        revision = self._machine.state.operator.revision
-        return Stamp.make(revision, lease.token, self._clock.now().boot - age_s)
+        revision = self.machine.state.operator.revision
+        return Stamp.make(revision, lease.token, self.node.clock.now().boot - age_s)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run a command on the leader, retrying for ``timeout_s``. Raises `CommandRefused`."""
@@ -116,12 +106,12 @@ class CommandRouter:
         self, command: Command, timeout_s: float, doubt: CommandInDoubt | None
     ) -> CommandReply:
         """Send the command once. ``doubt`` is set if an earlier attempt may have been applied."""
-        leader = await self._forwarding.find_leader(min(timeout_s + RETRY_S, LEADER_S_MAX))
+        leader = await self.forwarding.find_leader(min(timeout_s + RETRY_S, LEADER_S_MAX))
         if doubt is not None and (command.stamp is None or not await self._stamp_at(leader, 0.0)):
             raise doubt
-        if leader == self._node.member.id:
+        if leader == self.node.member.id:
             return await self.perform_here(command, timeout_s)
-        reply = await self._forwarding.forward_operator_command(leader, command, timeout_s)
+        reply = await self.forwarding.forward_operator_command(leader, command, timeout_s)
         if command.wait and reply.ok and not reply.waited:
             why = (
                 f"the leader {leader} accepted the command, but runs an older dnslb version "
@@ -132,13 +122,13 @@ class CommandRouter:
 
     async def perform_here(self, command: Command, timeout_s: float) -> CommandReply:
         """Run a command on this leader. Raises `NoLeader` if a leader change may be in the way."""
-        elector = self._elector
+        elector = self.elector
         await elector.wait_lease()
         if elector.steady_lease is None:
             raise self._no_lease()
         interruptions = elector.interruptions
         try:
-            return await self._perform(command, timeout_s)
+            return await self.run_locally(command, timeout_s)
         except CommandRefused as error:
             if isinstance(error, CommandInDoubt) or elector.interruptions == interruptions:
                 raise
@@ -146,11 +136,11 @@ class CommandRouter:
 
     def _no_lease(self) -> NoLeader:
         return NoLeader(
-            f"{self._node.member.id} has no lease or is transferring the leadership, so nothing "
+            f"{self.node.member.id} has no lease or is transferring the leadership, so nothing "
             "was changed; dnslbctl status shows why"
         )
 
     @property
     def _is_in_cluster(self) -> bool:
-        member = self._node.member
-        return member.role != "waiting" and member.id not in self._node.removed_members
+        member = self.node.member
+        return member.role != "waiting" and member.id not in self.node.removed_members

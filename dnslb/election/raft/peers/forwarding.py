@@ -55,7 +55,7 @@ _REFUSALS = {
 
 
 class LeaderCommands(Protocol):
-    """The requests that a member serves for its peers. Implemented by `member.RaftElection`."""
+    """The requests that a member serves for its peers. Implemented by `RaftElection`."""
 
     async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply: ...
 
@@ -112,8 +112,7 @@ class LeaderForwarding:
                     raise NoLeader(f"{member.id} is not part of a cluster yet")
                 if member.role == "leader" and member.ready:
                     return member.id
-                if member.leader not in (None, member.id):
-                    assert member.leader is not None
+                if member.leader is not None and member.leader != member.id:
                     return member.leader
                 await self._node.wait_event()
         if (words := self._node.removed_members.get(member.id)) is not None:
@@ -149,37 +148,27 @@ class LeaderForwarding:
 
     async def forward_query(self, leader: str, path: str, parameters: Mapping[str, str]) -> bytes:
         """Forward a control API query to the leader, and return the response body."""
-        answer = await self._request(
-            leader, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX
-        )
-        return _require_reply(leader, answer.read)
+        return _require_reply(leader, await self._query(leader, path, parameters))
 
     async def query_member(self, peer: str, path: str, parameters: Mapping[str, str] = {}) -> bytes:
-        """Send one of `peer_queries.LOCAL_QUERY_PATHS` to a connected member, and return its
-        response.
+        """Query a connected member for its own data, and return its response.
 
-        Raises `CommandRefused` if the member does not respond.
+        The path is one of `peer_queries.LOCAL_QUERY_PATHS`, or ``parameters`` has `HERE`. Raises
+        `CommandRefused` if the member does not respond.
         """
-        answer = await self._request(
-            peer, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX
-        )
-        return answer.read or b""
+        return await self._query(peer, path, parameters) or b""
 
     async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
         """Send a query to every other member, and collect each one's own response or error."""
-        told = MemberAnswers({}, {})
-        own = {**parameters, HERE: "1"}
+        found = MemberAnswers({}, {})
 
         async def ask(peer: str) -> None:
             try:
-                reply = await self._request(
-                    peer, lambda ticket: ReadRequest(ticket, path, own), READ_S_MAX
-                )
-                told.answers[peer] = reply.read or b""
+                found.answers[peer] = await self.query_member(peer, path, {**parameters, HERE: "1"})
             # The peer timed out, its response was too large, or its release does not know the
             # query.
             except CommandRefused as refused:
-                told.silent[peer] = str(refused)
+                found.silent[peer] = str(refused)
 
         member, connected = self._node.member, self._node.transport.peers
         async with trio.open_nursery() as nursery:
@@ -187,8 +176,14 @@ class LeaderForwarding:
                 if other.id in connected:
                     nursery.start_soon(ask, other.id)
                 elif other.id != member.id:
-                    told.silent[other.id] = f"not connected to {member.id}"
-        return told
+                    found.silent[other.id] = f"not connected to {member.id}"
+        return found
+
+    async def _query(self, peer: str, path: str, parameters: Mapping[str, str]) -> bytes | None:
+        reply = await self._request(
+            peer, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX
+        )
+        return reply.read
 
     async def _request(
         self, leader: str, ask: Callable[[int], LeaderRequest], timeout_s: float
@@ -274,9 +269,8 @@ class LeaderForwarding:
             return LeaderReply(ask.ticket, refusal=sentence, leaderless=True)
         try:
             if isinstance(ask, RaftCommandRequest):
-                return LeaderReply(
-                    ask.ticket, raft=await self._leader.execute_as_leader(ask.command)
-                )
+                result = await self._leader.execute_as_leader(ask.command)
+                return LeaderReply(ask.ticket, raft=result)
             if isinstance(ask, ReadRequest):
                 data = await self._leader.read_here(ask.path, ask.parameters)
                 if len(data) > READ_BYTES_MAX:

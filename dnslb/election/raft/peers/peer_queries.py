@@ -24,7 +24,7 @@ from dnslb.ports import Alerts
 ALERTS, CONFIGURATION = "own-alerts", "own-configuration"
 """The `peers.ReadRequest` paths that query a member for its own alerts and its own configuration.
 
-Older releases mistake these paths for the name of an unknown load balancer, and reject the query.
+Older releases read these paths as the name of an unknown load balancer, and reject the query.
 """
 PROBE = "own-probe"
 """The query path that asks a member to probe the DNS providers; see `successor_probes`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 import msgspec
 import trio
@@ -20,20 +21,18 @@ log = logging.getLogger("dnslb.election.raft.successors")  # JSON logs show this
 _REQUEST = "request"
 
 
+@dataclass(frozen=True)
 class RaftSuccessors:
     """Implements `dnslb.election.interfaces.Successors` for a Raft cluster."""
 
-    def __init__(
-        self, node: RaftNode, forwarding: LeaderForwarding, elector: RaftElector, probe: Probe
-    ) -> None:
-        self._node = node
-        self._forwarding = forwarding
-        self._elector = elector
-        self._probe = probe
+    node: RaftNode
+    forwarding: LeaderForwarding
+    elector: RaftElector
+    probe: Probe
 
     @property
     def others(self) -> int:
-        member = self._node.member
+        member = self.node.member
         return len(member.configuration.voters - {member.id})
 
     async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
@@ -42,13 +41,13 @@ class RaftSuccessors:
 
         async def ask_one(peer: str) -> None:
             try:
-                reply = await self._forwarding.query_member(peer, PROBE, parameters)
+                reply = await self.forwarding.query_member(peer, PROBE, parameters)
                 replies[peer] = msgspec.json.decode(reply, type=ProbeReply)
             except (CommandRefused, msgspec.MsgspecError) as error:
                 # Releases before 0.4.0 reject this request, so they are never chosen as successor.
                 log.debug("%s did not probe the providers: %s", peer, error)
 
-        ranked = await self._elector.rank_successors()
+        ranked = await self.elector.rank_successors()
         with trio.move_on_after(ROUND_S):
             async with trio.open_nursery() as nursery:
                 for peer in ranked:
@@ -56,7 +55,7 @@ class RaftSuccessors:
         return {peer: replies[peer] for peer in ranked if peer in replies}
 
     async def hand_over(self, member: str) -> str:
-        successor, _ = await self._elector.hand_over(member)
+        successor, _ = await self.elector.hand_over(member)
         return successor
 
     async def answer(self, parameters: Mapping[str, str]) -> bytes:
@@ -65,4 +64,4 @@ class RaftSuccessors:
             request = msgspec.json.decode(parameters.get(_REQUEST, ""), type=ProbeRequest)
         except msgspec.MsgspecError as error:
             raise CommandRefused(f"invalid probe request: {error}") from error
-        return msgspec.json.encode(await self._probe(request))
+        return msgspec.json.encode(await self.probe(request))

@@ -14,7 +14,6 @@ from dnslb.errors import CommandRefused
 from dnslb.model.election.cluster import Backup, ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.state.stored_state import StoredState
-from dnslb.net.clock import Clock
 
 CONFIRM_S_MAX = 3.0
 """The time allowed to confirm that this member is up to date; less than the client's timeout."""
@@ -32,9 +31,7 @@ def is_empty(state: StoredState) -> bool:
     return not has_content and state.operator == OperatorState()
 
 
-async def take_backup(
-    node: RaftNode, machine: ReplicatedStateMachine, execute: Execute, clock: Clock
-) -> Backup:
+async def take_backup(node: RaftNode, machine: ReplicatedStateMachine, execute: Execute) -> Backup:
     """Return this member's replicated state as a state file, and whether it may be stale.
 
     ``execute`` runs a Raft command on the leader. Raises `CommandRefused` if the state is empty, so
@@ -50,7 +47,8 @@ async def take_backup(
         raise CommandRefused(
             f"no snapshot was taken: {node.member.id} has no records or overrides{why}"
         )
-    saved = SavedState(machine.state, saved_wall=clock.now().wall, guard_wall=machine.composed_wall)
+    wall = node.clock.now().wall
+    saved = SavedState(machine.state, saved_wall=wall, guard_wall=machine.composed_wall)
     return Backup(state_codec.to_bytes(saved), stale)
 
 

@@ -7,11 +7,12 @@ of time alone is not a change. Events after the anchor have negative ages.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from statistics import median_low
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace as with_
@@ -27,6 +28,7 @@ from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import (
     Checkpoint,
+    Flaps,
     GuardMemory,
     HeldWithdrawals,
     Member,
@@ -51,6 +53,7 @@ The counts of all load balancers without a recent withdrawal are added up and st
 key.
 """
 _SAMPLE = 200
+_Value = TypeVar("_Value")
 
 
 class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -153,56 +156,45 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
     The ages in ``old`` are measured at a fixed earlier reference time (the anchor), not at the
     present.
     """
-    new, window = record.guard, record.guard.window
+    new = record.guard
     past_s = _anchor_age_s(old, new)
-    named = {lb: n for lb, n in window.base.items() if lb != _OTHER_BALANCERS_KEY} if window else {}
-    before = old.window
-    anew = (
-        before is None
-        or window is None
-        or not _is_older(before.age_s, window.age_s, past_s)
-        or not before.withdrawn <= window.withdrawn
-        or not before.base.keys() - {_OTHER_BALANCERS_KEY} <= named.keys()
-    )
-    known, gone = (before.base, before.withdrawn) if before and not anew else ({}, frozenset())
-    return DecisionStep(
+    step = DecisionStep(
         since_wall,
         past_s,
         new.episodes,
-        window.age_s if window else None,
-        anew,
-        sum(window.base.values()) if window else 0,
-        {lb: n for lb, n in named.items() if known.get(lb) != n},
-        dict.fromkeys(window.withdrawn - gone if window else ()),
-        _removed(old.held, new.held)
-        | {
-            key: one
-            for key, one in new.held.items()
-            if (was := old.held.get(key)) is None
-            or (was.episode, was.addresses) != (one.episode, one.addresses)
-            or not _is_older(was.age_s, one.age_s, past_s)
+        held=_changes(old.held, new.held, partial(_is_same_hold, past_s)),
+        flaps={
+            member: one and (encode_flaps(one).count, one.returned_age_s, one.changed_age_s)
+            for member, one in _changes(
+                old.flaps, new.flaps, partial(_is_same_flaps, past_s)
+            ).items()
         },
-        _removed(old.flaps, new.flaps)
-        | {
-            member: (encode_flaps(one).count, one.returned_age_s, one.changed_age_s)
-            for member, one in new.flaps.items()
-            if (known_flaps := old.flaps.get(member)) is None
-            or known_flaps.count != one.count
-            or known_flaps.failures != one.failures
-            or not _is_older(known_flaps.changed_age_s, one.changed_age_s, past_s)
-            or not _is_older(known_flaps.returned_age_s, one.returned_age_s, past_s)
-        },
-        _removed(old.lost, new.lost)
-        | {
-            member: age_s
-            for member, age_s in new.lost.items()
-            if not _is_older(old.lost.get(member), age_s, past_s)
-        },
-        dict(record.owned),
-        _order_zone_locations(encode_places(record.places, record.naming)),
-        dict.fromkeys(old.kept_out - new.kept_out, False)
+        lost=_changes(old.lost, new.lost, partial(_is_older, past_s)),
+        owned=dict(record.owned),
+        places=_order_zone_locations(encode_places(record.places, record.naming)),
+        kept_out=dict.fromkeys(old.kept_out - new.kept_out, False)
         | dict.fromkeys(new.kept_out - old.kept_out, True),
     )
+    return _with_window(step, old.window, new.window)
+
+
+def _with_window(
+    step: DecisionStep, old: WithdrawalWindow | None, new: WithdrawalWindow | None
+) -> DecisionStep:
+    """Return ``step`` with the changes to the withdrawal limit's time window."""
+    if new is None:
+        return with_(step, anew=True)
+    base = {lb: n for lb, n in new.base.items() if lb != _OTHER_BALANCERS_KEY}
+    step = with_(step, window_age_s=new.age_s, published=sum(new.base.values()))
+    if (
+        old is None
+        or not _is_older(step.anchor_age_s, old.age_s, new.age_s)
+        or not old.withdrawn <= new.withdrawn
+        or not old.base.keys() - {_OTHER_BALANCERS_KEY} <= base.keys()
+    ):
+        step, old = with_(step, anew=True), WithdrawalWindow(0.0, {})
+    base = {lb: n for lb, n in base.items() if old.base.get(lb) != n}
+    return with_(step, base=base, withdrawn=dict.fromkeys(new.withdrawn - old.withdrawn))
 
 
 def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
@@ -250,14 +242,31 @@ def _order_zone_locations(places: Mapping[str, str]) -> dict[str, str]:
     return dict(sorted(places.items(), key=turn))
 
 
-def _is_older(before_s: float | None, after_s: float | None, by_s: float) -> bool:
+def _is_older(by_s: float, before_s: float | None, after_s: float | None) -> bool:
     if before_s is None or after_s is None:
         return before_s is after_s
     return -AGE_S_OFF_MAX <= before_s + by_s - after_s <= AGE_S_OFF_MAX
 
 
-def _removed(old: Mapping[Any, object], new: Mapping[Any, object]) -> dict[Any, None]:
-    return dict.fromkeys(key for key in old if key not in new)
+def _is_same_hold(past_s: float, old: HeldWithdrawals, new: HeldWithdrawals) -> bool:
+    is_same = (old.episode, old.addresses) == (new.episode, new.addresses)
+    return is_same and _is_older(past_s, old.age_s, new.age_s)
+
+
+def _is_same_flaps(past_s: float, old: Flaps, new: Flaps) -> bool:
+    return (
+        (old.count, old.failures) == (new.count, new.failures)
+        and _is_older(past_s, old.changed_age_s, new.changed_age_s)
+        and _is_older(past_s, old.returned_age_s, new.returned_age_s)
+    )
+
+
+def _changes(
+    old: Mapping[Any, _Value], new: Mapping[Any, _Value], is_same: Callable[[_Value, _Value], bool]
+) -> dict[Any, _Value | None]:
+    """Return None for each removed key, followed by the new and changed items."""
+    changed = {key: one for key, one in new.items() if key not in old or not is_same(old[key], one)}
+    return {key: None for key in old if key not in new} | changed
 
 
 def _merged(old: Mapping[Any, Any], changes: Mapping[Any, Any]) -> Mapping[Any, Any]:

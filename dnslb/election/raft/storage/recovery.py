@@ -31,7 +31,7 @@ from dnslb.errors import CommandRefused
 
 @dataclass(frozen=True, slots=True)
 class LostCluster:
-    """What a surviving member's directory records about a cluster that lost its quorum."""
+    """A cluster that lost its quorum, as recorded in a surviving member's directory."""
 
     cluster_id: str
     epoch: int

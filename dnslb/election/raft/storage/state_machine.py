@@ -58,7 +58,6 @@ from dnslb.model.state.stored_state import (
     StateChange,
     StoredState,
 )
-from dnslb.net.clock import Clock
 from dnslb.ports import PublishState
 
 COMMAND_VERSION = 6
@@ -220,9 +219,8 @@ def version_needed(changes: tuple[ReplicatedChange, ...]) -> int:
 
 def _required_version(change: ReplicatedChange) -> int:
     if isinstance(change, RecordDecisions):
-        has_new_fields = (
-            change.places or change.naming or change.guard.lost or change.guard.kept_out
-        )
+        guard = change.guard
+        has_new_fields = change.places or change.naming or guard.lost or guard.kept_out
         return DELTA_SINCE if has_new_fields else 1
     return _MIN_VERSION_BY_KIND.get(_NAMES[type(_encode_change(change))], 1)
 
@@ -341,7 +339,7 @@ class ReplicatedStateMachine:
         # The proposer's wall clock time at the latest change of the guard's state.
         self.composed_wall = 0.0
         # The ages in the withdrawal guard's state are all measured at one reference time, which
-        # lies this many seconds before ``composed_wall`` (see `state_diff`).
+        # lies this many seconds before ``composed_wall`` (see `decision_diff`).
         self.anchor_age_s = 0.0
         self._parts: tuple[CommandPart, ...] = ()
 
@@ -431,19 +429,16 @@ class RaftStateStore:
     it. ``nonce`` identifies this process.
     """
 
-    def __init__(
-        self, node: RaftNode, machine: ReplicatedStateMachine, clock: Clock, nonce: str
-    ) -> None:
+    def __init__(self, node: RaftNode, machine: ReplicatedStateMachine, nonce: str) -> None:
         self._node = node
         self._machine = machine
-        self._clock = clock
         self._nonce = nonce
         self._publish: PublishState | None = None
         self._seen_version = 0
         self._lost_track = False
         self._composed = 0
         self._composed_boot = 0.0
-        self._start_wall = clock.now().wall
+        self._start_wall = node.clock.now().wall
         self._update_guard_age()
 
     # ---------------------------------------------------------------------------- the guard's age
@@ -458,7 +453,7 @@ class RaftStateStore:
         if machine.composed == self._composed:
             return
         self._composed = machine.composed
-        now = self._clock.now()
+        now = self._node.clock.now()
         age_s = 0.0
         if 0 < machine.composed_wall < self._start_wall:
             age_s = now.wall - machine.composed_wall
@@ -466,7 +461,9 @@ class RaftStateStore:
 
     @property
     def _guard_age_s(self) -> float:
-        return max(0.0, self._clock.now().boot - self._composed_boot) if self._composed else 0.0
+        return (
+            max(0.0, self._node.clock.now().boot - self._composed_boot) if self._composed else 0.0
+        )
 
     # -------------------------------------------------------------------------------- publishing
 
@@ -508,7 +505,7 @@ class RaftStateStore:
         """Replicate changes through the log, and return once this member has applied them.
 
         Raises `StoreError` on failure. A decision may then be partly recorded, which is harmless
-        (see `state_diff`).
+        (see `decision_diff`).
         """
         teaches = any(
             isinstance(one, RecordAutoChecks) and any(one.ways.values()) for one in changes
@@ -518,7 +515,7 @@ class RaftStateStore:
                 "Auto-detected checks cannot be saved, because the dnslb version on "
                 f"{', '.join(older)} is too old to support them: upgrade dnslb there."
             )
-        wall = self._clock.now().wall
+        wall = self._node.clock.now().wall
         for step in self._to_commands(changes, wall):
             finished = await self._commit_command(step, wall)
         return finished
@@ -528,7 +525,7 @@ class RaftStateStore:
     ) -> Iterable[tuple[ReplicatedChange, ...]]:
         """Convert the changes into a sequence of commands that all members support."""
         machine = self._machine
-        if not self._node.is_version_supported(DELTA_SINCE, machine.language):
+        if self._node.members_lacking_version(DELTA_SINCE, machine.language):
             return commands_for_older_members(changes)
         if len(changes) == 1 and isinstance(changes[0], RecordDecisions):
             return ((step,) for step in machine.as_diff(changes[0]).split(wall))
@@ -546,7 +543,7 @@ class RaftStateStore:
         by, spoken = self._nonce, max(self._machine.language, KNOWN_TO_ALL)
         parts: tuple[bytes, ...] = (to_bytes(changes, by=by, wall=wall),)
         version = version_needed(changes)
-        if self._node.is_version_supported(DELTA_SINCE, spoken):
+        if not self._node.members_lacking_version(DELTA_SINCE, spoken):
             parts = split_command(parts[0], by=by, wall=wall)
             version = version if len(parts) == 1 else DELTA_SINCE
         try:

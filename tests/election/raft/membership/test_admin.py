@@ -17,7 +17,7 @@ Clock = trio.testing.MockClock
 
 def administration(leader: RunningNode) -> MembershipChanges:
     assert leader.node is not None
-    return MembershipChanges(leader.node, leader.clock)
+    return MembershipChanges(leader.node)
 
 
 async def add(made: NodeCluster, leader: RunningNode, one: str, **values: float) -> int:
@@ -128,7 +128,7 @@ async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
         leader = await made.wait_leader()
         await add(made, leader, "z")
         assert leader.node is not None
-        assert leader.node.members_not_announcing(2) == ["z"]
+        assert leader.node.members_lacking_version(2) == ["z"]
 
 
 async def test_a_member_of_an_older_version_is_refused(autojump_clock: Clock) -> None:

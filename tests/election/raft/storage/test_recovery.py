@@ -110,7 +110,7 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
         told = " ".join((*alone.refusals, *leader.refusals))
         assert "c belongs to cluster c2, but a belongs to cluster c1; stop" in told
         assert alone.node.transport.peers == frozenset()
-        old = MembershipChanges(leader.node, leader.clock)
+        old = MembershipChanges(leader.node)
         await old.remove("c")
         with pytest.raises(
             CommandRefused, match=r"c belongs to cluster c2, not to this cluster \(c1"
@@ -119,7 +119,7 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
         with pytest.raises(
             CommandRefused, match=r"a belongs to cluster c1, not to this cluster \(c2"
         ):
-            await MembershipChanges(alone.node, alone.clock).add("a", "a:1", "voter")
+            await MembershipChanges(alone.node).add("a", "a:1", "voter")
         store = alone.store  # type: ignore[assignment]
         await made.stop("c")
         store.close()
