@@ -235,7 +235,7 @@ async def test_go_healthd_receives_reports_in_legacy_format(
     nursery.cancel_scope.cancel()
 
 
-async def test_the_second_upstream_takes_over_while_the_first_has_trouble(
+async def test_second_upstream_takes_over_while_the_first_fails(
     stage: Stage, nursery: trio.Nursery
 ) -> None:
     with trio.fail_after(PATIENCE_S):

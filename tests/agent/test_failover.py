@@ -12,7 +12,7 @@ from dnslb.agent.agent import BACKOFF, RETURN_S
 from tests.agent.scripted import ONE, SIX, TWO, ScriptedUpstream, Start
 
 
-async def test_an_upstream_out_of_reach_at_the_start_is_tried_until_it_answers(
+async def test_upstream_unreachable_at_startup_is_retried_until_it_responds(
     start: Start, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)

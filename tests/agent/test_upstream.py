@@ -147,7 +147,7 @@ async def test_renewed_client_certificate_is_used_for_later_requests(
 # --------------------------------------------------------------------- connections that were idle
 
 
-async def test_a_connection_closed_while_idle_is_no_failure(
+async def test_connection_closed_while_idle_is_not_a_failure(
     authorities: Stage, nursery: trio.Nursery
 ) -> None:
     """The server gives up the connection at the very moment at which it is used again."""

@@ -50,14 +50,14 @@ def test_facts_are_derived_from_the_text_of_an_older_daemon(
 
 
 @pytest.mark.parametrize("host", ["192.0.2.53", "2001:db8::53"])
-def test_older_releases_recognize_a_silent_server_in_the_error(host: str) -> None:
+def test_older_releases_recognize_an_unresponsive_server_in_the_error(host: str) -> None:
     server = PrimaryServer(host, 5353, None)
     for error in (unreachable_error(server, "refused"), no_response_error(server, "2 s")):
         found = about("server-silent", "the DNS server", f"nothing changes: {error}", "", ())
         assert found == {"server": error.silent_server} == {"server": str(server)}
 
 
-def test_phrases_for_a_silent_server_are_frozen() -> None:
+def test_phrases_for_an_unresponsive_server_are_frozen() -> None:
     assert legacy_text.unreachable_server("a:53") == "server a:53 cannot be reached"
     assert legacy_text.unresponsive_server("a:53") == "server a:53 gave no answer"
 

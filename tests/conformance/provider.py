@@ -90,7 +90,7 @@ class ProviderSuite:
         assert capabilities.ttl_min >= 0
         assert capabilities.write_s_max >= 0
 
-    async def test_rule_2_4_unfenced_provider_with_a_marker_declares_a_write_time_limit(
+    async def test_unfenced_provider_with_a_marker_declares_a_write_time_limit(
         self, bench: ProviderBench
     ) -> None:
         """Rule 2.4: a new leader waits for that long."""
@@ -164,7 +164,7 @@ class ProviderSuite:
         ],
         ids=["withdraw", "add", "exchange", "ttl", "ipv6", "create", "several"],
     )
-    async def test_write_does_exactly_what_the_plan_says(
+    async def test_write_applies_exactly_the_plan(
         self, bench: ProviderBench, wanted: tuple[RRset, ...]
     ) -> None:
         provider, foreign = bench.provider, await bench.foreign()

@@ -129,8 +129,8 @@ async def test_lexicon_example_replaces_an_address_at_powerdns(lexicon: PowerDns
 _KEEPS_TTL = "lexicon keeps the TTL of an existing RRset; dnslb reports that in a notice"
 _APPENDS_ZONE = "lexicon appends the zone to a CNAME's target; dnslb still sees the CNAME"
 LEXICON_LIMITS = {
-    "test_write_does_exactly_what_the_plan_says[ttl]": _KEEPS_TTL,
-    "test_write_does_exactly_what_the_plan_says[several]": _KEEPS_TTL,
+    "test_write_applies_exactly_the_plan[ttl]": _KEEPS_TTL,
+    "test_write_applies_exactly_the_plan[several]": _KEEPS_TTL,
     "test_read_reports_a_cname_both_as_an_alias_and_as_an_rrset": _APPENDS_ZONE,
     "test_cname_that_has_appeared_is_a_conflict": _APPENDS_ZONE,
 }

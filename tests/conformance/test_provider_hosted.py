@@ -27,7 +27,7 @@ def bench(request: pytest.FixtureRequest, host: Host[Any]) -> HostedBench[Any]:
 class TestHostedServices:
     test_broken_zone_is_an_error = ProviderSuite.test_broken_zone_is_an_error_and_not_empty
     test_unknown_zone_is_an_error = ProviderSuite.test_unknown_zone_is_an_error_and_not_empty
-    test_write_matches_the_plan = ProviderSuite.test_write_does_exactly_what_the_plan_says
+    test_write_matches_the_plan = ProviderSuite.test_write_applies_exactly_the_plan
     test_rrset_can_be_deleted_and_recreated = ProviderSuite.test_rrset_can_be_deleted_and_recreated
     test_withdrawal_succeeds_if_ready = (
         ProviderSuite.test_first_withdrawal_succeeds_if_the_readiness_check_passes

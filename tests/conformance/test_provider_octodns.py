@@ -122,7 +122,7 @@ class TestOctodnsProviderWithBind:
     test_concurrent_edit_is_a_conflict = (
         ProviderSuite.test_change_since_the_preparation_is_a_conflict
     )
-    test_write_matches_the_plan = ProviderSuite.test_write_does_exactly_what_the_plan_says
+    test_write_matches_the_plan = ProviderSuite.test_write_applies_exactly_the_plan
     test_rrset_can_be_deleted_and_recreated = ProviderSuite.test_rrset_can_be_deleted_and_recreated
     test_newer_token_fences_out_the_older = (
         FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out

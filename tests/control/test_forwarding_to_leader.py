@@ -62,7 +62,7 @@ async def test_local_reads_are_not_forwarded_to_leader() -> None:
     assert ASKED == []
 
 
-async def test_read_forwarded_by_another_instance_is_answered_locally() -> None:
+async def test_read_forwarded_by_another_instance_is_served_locally() -> None:
     shown = Shown(STATUS)
     handlers = ControlHandlers(shown, shown, INFO, StillClock(), leader)
     every = json.loads(await handlers.serve_forwarded_read("/v1/changes", {"all": "1"}))

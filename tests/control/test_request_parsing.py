@@ -114,7 +114,7 @@ def test_reason_of_invisible_characters_is_treated_as_empty() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"null", b'"sync"', b"{", b"\xff", b"[" * 9999])
-def test_a_body_that_is_no_object_is_malformed(body: bytes) -> None:
+def test_body_that_is_not_an_object_is_malformed(body: bytes) -> None:
     for parse in (
         lambda: parse_command(body, "kim", 0.0),
         lambda: parse_cluster_command(body, "kim"),

@@ -65,7 +65,7 @@ def post(path: str, body: bytes) -> bytes:
     return head.encode() + body
 
 
-async def test_both_versions_of_http_are_answered(tmp_path: Path) -> None:
+async def test_both_http_versions_are_served(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as house:
         for version in ("1.0", "1.1"):
             head, _, body = (await house.ask(get("/v1/status", version))).partition(b"\r\n\r\n")

@@ -26,7 +26,7 @@ async def test_zone_files_keep_no_marker(loader: Loader, tmp_path: Path) -> None
     await publication.aclose()
 
 
-async def test_rule_3_7_a_dry_run_runs_no_reload_command(loader: Loader, tmp_path: Path) -> None:
+async def test_a_dry_run_runs_no_reload_command(loader: Loader, tmp_path: Path) -> None:
     """Rule 3.7: it runs neither at startup nor on reload, even if something were written."""
     ran, file = tmp_path / "ran", tmp_path / "zones" / "example.org.zone"
     file.parent.mkdir()

@@ -42,7 +42,9 @@ async def test_missing_cname_grant_is_reported_with_the_rule_to_add(named: Start
         assert rule in str(refused.value)
 
 
-async def test_bind_tells_conflicts_from_wildcards_and_names_below(named: StartNamed) -> None:
+async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
+    named: StartNamed,
+) -> None:
     records = (
         "* CNAME theirs.example.\nbelow.new A 192.0.2.1\nmail MX 10 ns1\nmail A 192.0.2.2\n"
         f"ssh SSHFP 1 1 {'ab' * 20}\nold DNAME example.net.\nsub NS ns.example.net.\n"

@@ -155,7 +155,7 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     assert finding.level == ("info" if works else "error")
 
 
-async def test_check_provider_warns_of_a_name_that_a_wildcard_answers_for(
+async def test_check_provider_warns_of_a_name_covered_by_a_wildcard(
     named: StartNamed, tmp_path: Path
 ) -> None:
     server = named(NamedZone(ZONE, "* A 192.0.2.9\n* MX 10 ns1\n", ""))

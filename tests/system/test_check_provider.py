@@ -294,7 +294,7 @@ def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
     assert any(f["sentence"].endswith(refused) for f in shown["findings"])
 
 
-def test_a_canary_that_the_policy_refuses_says_so_once(
+def test_canary_that_the_policy_refuses_is_reported_once(
     named: StartNamed, tmp_path: Path, capsys: Captured
 ) -> None:
     policy = POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")

@@ -192,7 +192,7 @@ class CnameDaemon(Stage):
         return bool(why["published"]) and is_verified and is_healthy
 
 
-def test_no_empty_or_bogus_answer_during_100_failovers(
+def test_no_empty_or_bogus_response_during_100_failovers(
     signed_zone: SignedZone, host: Place, tmp_path: Path
 ) -> None:
     daemon, port = CnameDaemon(tmp_path, host, signed_zone), signed_zone.port

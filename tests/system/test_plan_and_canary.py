@@ -134,7 +134,7 @@ def test_a_plan_is_applied_as_it_was_shown(tmp_path: Path) -> None:
         stage.close()
 
 
-def test_a_canary_beside_a_daemon_disturbs_nobody(named: StartNamed, tmp_path: Path) -> None:
+def test_canary_does_not_disturb_a_running_daemon(named: StartNamed, tmp_path: Path) -> None:
     ground = BindGround(tmp_path, named)
     foreign = ground.foreign()
     stage = Stage(tmp_path, publisher=ground.toml)

@@ -175,7 +175,7 @@ def tell(theatre: Theatre, chaos: Chaos) -> None:
             print(f"{label}: n {len(taken)} median {middle:.2f} s max {taken[-1]:.2f} s")
 
 
-def test_dns_answers_stay_correct_under_random_failures(theatre: Theatre) -> None:
+def test_dns_responses_stay_correct_under_random_failures(theatre: Theatre) -> None:
     """Finally, a leader is paused with a write in flight, which arrives under another leader."""
     chaos = Chaos(theatre, 3)
     for _ in range(60):
@@ -184,7 +184,7 @@ def test_dns_answers_stay_correct_under_random_failures(theatre: Theatre) -> Non
 
 
 @pytest.mark.soak
-def test_dns_answers_stay_correct_under_ten_minutes_of_random_failures(theatre: Theatre) -> None:
+def test_dns_responses_stay_correct_under_ten_minutes_of_random_failures(theatre: Theatre) -> None:
     """Each run uses another seed, and prints it."""
     seed = time.time_ns()
     print(f"seed {seed}")

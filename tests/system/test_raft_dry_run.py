@@ -12,7 +12,7 @@ from tests.system.raft_harness import Cluster
 from tests.system.test_raft_takeover import Scene
 
 
-def test_a_member_that_is_a_dry_run_takes_no_part_and_says_so(
+def test_dry_run_member_does_not_participate_and_reports_that(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     ground = BindGround(tmp_path, named)

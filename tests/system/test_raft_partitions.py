@@ -165,7 +165,7 @@ def test_a_leader_that_is_cut_off_writes_nothing_any_more(
 
 
 @pytest.mark.long
-def test_where_nobody_reaches_a_majority_nothing_is_written(scene: Scene) -> None:
+def test_nothing_is_written_if_no_member_reaches_a_majority(scene: Scene) -> None:
     """A failed address stays published, because no member knows that it may write."""
     cut = tuple((one, other) for one in MEMBERS for other in scene.others(one))
     scene.network.cut(*cut)
@@ -230,7 +230,7 @@ def test_leader_that_cannot_reach_the_server_hands_over(scene: Scene, lost: str)
 
 
 @pytest.mark.long
-def test_dns_answers_stay_correct_under_random_partitions(scene: Scene) -> None:
+def test_dns_responses_stay_correct_under_random_partitions(scene: Scene) -> None:
     """Any link is cut at any time, for as short as a packet or as long as an election.
 
     Each run uses one seed, and prints it.

@@ -87,7 +87,7 @@ def test_withdrawal_is_marked_published_once_the_server_serves_it(
     stage.wait(lambda: "degraded" in kinds(stage))
 
 
-def test_a_server_that_is_down_delays_no_change_and_is_named_until_it_answers(
+def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
     stage: Stage, named: StartNamed
 ) -> None:
     server = serve(stage, named)
@@ -112,7 +112,7 @@ def test_a_server_that_is_down_delays_no_change_and_is_named_until_it_answers(
     assert served(server) == {"1", "2"}
 
 
-def test_changes_go_out_while_a_server_never_answers(stage: Stage) -> None:
+def test_changes_are_written_while_a_server_never_responds(stage: Stage) -> None:
     """Verification hangs, which does not affect writes."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as deaf:
         deaf.bind(("127.0.0.1", 0))

@@ -122,7 +122,7 @@ def powerdns_provider(server: Pdns) -> str:
 
 
 @pytest.mark.long
-def test_powerdns_splits_answers_by_weight_until_a_pool_fails(
+def test_powerdns_splits_responses_by_weight_until_a_pool_fails(
     pools: Pools, powerdns: StartPdns
 ) -> None:
     server = powerdns(BY_WEIGHT)

@@ -120,7 +120,7 @@ async def test_a_secondary_lags_until_it_transfers(
     assert watching.lagging == {}
 
 
-async def test_a_server_that_is_down_or_refuses_gives_no_answer(
+async def test_server_that_is_down_or_refuses_yields_no_records(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     primary = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=OPEN)
@@ -178,7 +178,7 @@ async def test_zone_without_known_name_servers_is_unverified(
     ]
 
 
-async def test_a_name_that_is_delegated_away_is_not_answered_with_authority(
+async def test_delegated_name_gets_no_authoritative_response(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     primary = named(NamedZone(ZONE, "sub NS ns1\n"))
@@ -188,7 +188,7 @@ async def test_a_name_that_is_delegated_away_is_not_answered_with_authority(
     assert "non-authoritative" in watching.lagging[told_as(primary)]
 
 
-async def test_an_answer_too_long_for_udp_comes_by_tcp(
+async def test_response_too_long_for_udp_is_fetched_by_tcp(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     values = tuple(f"192.0.2.{i}" for i in range(1, 101))

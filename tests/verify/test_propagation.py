@@ -303,7 +303,7 @@ async def test_large_batch_is_confirmed_incrementally(
     assert len(stage.told) <= 6
 
 
-async def test_one_name_that_is_never_answered_does_not_hide_the_others(
+async def test_name_that_never_gets_a_response_does_not_hide_the_others(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)

@@ -91,7 +91,7 @@ async def test_each_name_server_address_is_a_separate_server() -> None:
     )
 
 
-async def test_the_primary_is_asked_first_and_the_resolver_for_the_rest() -> None:
+async def test_primary_is_queried_first_and_the_resolver_for_the_rest() -> None:
     primary = Primary(
         {
             "example.org NS": ("ns1.example.org.", "ns2.example.net."),
@@ -160,7 +160,7 @@ async def test_discovery_fails_for_undelegated_zone() -> None:
         await finder.find("example.org")
 
 
-async def test_an_address_under_two_names_is_asked_once() -> None:
+async def test_address_under_two_names_is_queried_once() -> None:
     same = Resolver(ns1_example_org=("10.0.0.1",), ns2_example_net=("10.0.0.1",))
     finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=same)
     assert len((await finder.find("example.org")).servers) == 1
@@ -241,7 +241,7 @@ async def test_local_name_server_is_queried_in_addition_to_ns_records() -> None:
     )
 
 
-async def test_a_server_that_is_on_this_machine_is_not_asked_twice() -> None:
+async def test_server_on_this_machine_is_not_queried_twice() -> None:
     addresses = Resolver(ns1_example_org=("127.0.0.1",))
     found = await guessing(Resolver(example_org=("ns1.example.org",)), addresses).find(
         "example.org"

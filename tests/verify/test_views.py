@@ -124,7 +124,7 @@ async def test_unsigned_response_is_accepted_except_from_primary(
     assert found == QueryFailure("returns a response that is not signed with the TSIG key")
 
 
-async def test_a_server_that_refuses_the_key_is_not_asked_twice_each_time(
+async def test_server_that_refuses_the_key_is_not_queried_twice_each_time(
     nursery: trio.Nursery,
 ) -> None:
     hostile = Hostile(lambda wire: [plain(wire)])

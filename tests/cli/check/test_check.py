@@ -171,7 +171,7 @@ def test_probe_of_an_unresponsive_endpoint_times_out(
     assert "the time limit of dnslb check" in shown.err
 
 
-def test_plain_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured) -> None:
+def test_auto_checked_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured) -> None:
     servers = '{ address = "192.0.2.1", site = "fra" }, { address = "192.0.2.2", site = "ams" }'
     (tmp_path / "sites.toml").write_text(f'[lb]\n"www.example.org" = [{servers}]\n')
     flags = ["-election", "singleton", "-state-dir", str(tmp_path)]

@@ -192,7 +192,7 @@ def test_provider_flag_with_two_zones_of_one_name_lists_both(aws: MotoRoute53) -
         look_up({"provider": "route53"})
 
 
-def test_policy_without_the_zone_list_is_answered_with_the_flag_for_the_id(
+def test_policy_without_the_zone_list_gets_a_hint_about_the_zone_id_flag(
     aws: MotoRoute53,
 ) -> None:
     aws.denied.add("ListHostedZones")

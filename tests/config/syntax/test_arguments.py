@@ -182,7 +182,7 @@ BAD = [
 
 
 @pytest.mark.parametrize(("name", "text"), BAD)
-def test_bad_values_say_what_was_expected_and_found(name: str, text: str) -> None:
+def test_invalid_value_error_names_what_was_expected_and_found(name: str, text: str) -> None:
     values, told, _ = read(f"-{name}={text}")
     (problem,) = told
     assert problem.startswith(f"--{name}: expected ")

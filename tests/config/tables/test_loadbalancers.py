@@ -59,7 +59,7 @@ def test_flag_list_and_table_forms_are_equivalent(loader: Loader) -> None:
         assert config.loadbalancers == (wanted,)
 
 
-def test_plain_address_gets_an_auto_detected_check(loader: Loader) -> None:
+def test_bare_address_gets_an_auto_detected_check(loader: Loader) -> None:
     servers = [template_endpoint("www.example.org", one) for one in ("192.0.2.1", "2001:db8::1")]
     wanted = LoadBalancer(
         "www.example.org",
@@ -78,7 +78,7 @@ def test_plain_address_gets_an_auto_detected_check(loader: Loader) -> None:
         assert config.loadbalancers == (wanted,)
 
 
-def test_plain_address_accepts_options_and_mixes_with_other_endpoints(loader: Loader) -> None:
+def test_bare_address_accepts_options_and_mixes_with_other_endpoints(loader: Loader) -> None:
     toml = (
         f'{LB}endpoints = [{{ address = "192.0.2.1", priority = 2 }}, "tcp://192.0.2.2:25"]\n'
         'interval = "5s"\nexpect = [200, 204]\nsite = "fra"\n'

@@ -60,7 +60,7 @@ def test_drain_of_a_proxied_name_waits_for_the_proxy_and_not_for_the_ttl() -> No
     assert line.endswith("a proxied name does not wait for a TTL")
 
 
-def test_older_answers_may_have_a_longer_ttl() -> None:
+def test_older_responses_may_have_a_longer_ttl() -> None:
     lower = replace(SEEN, after=(A, B), ttl_before=3600, published_wall=WALL - 600)
     assert until(drained(SEEN, lower)) == WALL + 3000
 

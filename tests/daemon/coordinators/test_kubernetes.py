@@ -59,7 +59,7 @@ async def test_timings_and_names_are_those_of_the_configuration(
     assert coordinator.cluster.view().role == "candidate"
 
 
-async def test_replica_that_gave_up_the_lease_is_no_successor(loader: Loader) -> None:
+async def test_replica_that_gave_up_the_lease_is_not_a_successor(loader: Loader) -> None:
     coordinator = coordinator_of(loader, Board())
     assert coordinator.could_lead
     await coordinator.leave(clean=True)

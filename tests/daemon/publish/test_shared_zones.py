@@ -43,7 +43,7 @@ async def test_of_two_providers_that_lead_to_one_zone_only_one_writes() -> None:
     assert len(set(refused)) == 1
 
 
-async def test_two_zones_of_one_name_are_both_taken_also_after_a_lost_answer() -> None:
+async def test_two_zones_of_one_name_are_both_taken_even_after_a_lost_response() -> None:
     class Lossy(Marker):
         async def take(
             self, zone: str, token: FencingToken, how: Takeover = Takeover()
@@ -62,7 +62,7 @@ async def test_two_zones_of_one_name_are_both_taken_also_after_a_lost_answer() -
     assert [marker.held for marker in markers] == [OURS, OURS]
 
 
-async def test_our_own_marker_from_before_a_reload_is_no_sign_of_another_provider() -> None:
+async def test_own_marker_from_before_a_reload_is_not_attributed_to_another_provider() -> None:
     marker, looks, known = Marker(None), defaultdict[str, trio.Lock](trio.Lock), dict[str, bool]()
     await DuplicateZoneFence(marker, looks, lambda zone: False, known).take("z", OURS)
     await DuplicateZoneFence(marker, looks, lambda zone: True, known).take("z@a", OURS)

@@ -111,7 +111,7 @@ async def test_no_write_begins_that_no_majority_has_confirmed(autojump_clock: Cl
         assert len(b.provider.sent) == 1
 
 
-async def test_a_lease_that_is_lost_while_a_majority_is_asked_is_noticed(
+async def test_lease_lost_during_leadership_confirmation_is_detected(
     autojump_clock: Clock,
 ) -> None:
     async with bench() as b:

@@ -533,9 +533,10 @@ def refusing(*names: str) -> Callable[[Plan], Awaitable[Rollback | None]]:
     return review
 
 
-async def test_rule_2_6_change_rejected_by_name_servers_is_rolled_back(
+async def test_change_rejected_by_name_servers_is_rolled_back(
     autojump_clock: MockClock,
 ) -> None:
+    """Rule 2.6 of `safety.md`."""
     good, bad = plan(change("a.example.org")), plan(change("b.example.org"))
     async with bench(review=refusing("b.example.org")) as b:
         b.worker.apply_nowait(good)
@@ -549,7 +550,9 @@ async def test_rule_2_6_change_rejected_by_name_servers_is_rolled_back(
         assert (undo.before, undo.after) == (bad.changes[0].after, None)
 
 
-async def test_rule_2_6_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock) -> None:
+async def test_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock) -> None:
+    """Rule 2.6 of `safety.md`."""
+
     async def review(written: Plan) -> Rollback | None:
         b.gate.set_lease(None)
         return await refusing("www.example.org")(written)

@@ -109,7 +109,7 @@ def test_a_restart_of_the_daemon_is_survived(
     assert found == "dnslbctl: the daemon is responding again"
 
 
-def test_events_go_on_after_a_restart(
+def test_events_resume_after_a_restart(
     stage: Stage, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage.start(UP, "one", "one", "two")

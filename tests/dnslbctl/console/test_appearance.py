@@ -56,7 +56,7 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_withdrawn_address_is_said_to_be_cached_until_its_ttl_has_passed(daemon: Daemon) -> None:
+def test_withdrawn_address_is_shown_as_cached_until_its_ttl_has_passed(daemon: Daemon) -> None:
     www = lb("www.example.org", *of("192.0.2", 1), ep("http://192.0.2.13:80", flaps=3))
     recent = change(state="applied", applied_wall=WALL - 5, ttl_before=600, failed_to_applied_s=1)
     expired = replace(recent, applied_wall=WALL - 601)

@@ -19,7 +19,7 @@ from tests.dnslbctl.console.test_viewmodel import parsed
     ("is_rejected", "impact"),
     [(False, "is still answered by a wildcard"), (True, "has no addresses of its own in DNS")],
 )
-def test_name_that_a_wildcard_answers_for_is_not_shown_as_an_outage(
+def test_name_covered_by_a_wildcard_is_not_shown_as_an_outage(
     is_rejected: bool, impact: str
 ) -> None:
     world = started(balancer(SHOP, A))

@@ -351,7 +351,7 @@ def test_the_column_of_one_agent_s_votes_is_called_vote() -> None:
     assert [column.title for column in found] == ["endpoint", "state", "vote", "dns", "age"]
 
 
-def test_a_member_that_waits_says_what_to_do(daemon: Daemon) -> None:
+def test_waiting_member_shows_what_to_do(daemon: Daemon) -> None:
     us = MemberView("fra-1", "10.20.1.5:3648", "nonvoter", "waiting", True, "0.1.0")
     daemon.shown.members = ClusterView("waiting", None, None, (us,))
     step = "at a member: dnslbctl raft add_voter fra-1 10.20.1.5:3648 0"

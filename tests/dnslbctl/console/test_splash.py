@@ -41,7 +41,7 @@ def test_splash_shows_status_and_restores_screen_if_console_does_not_start(
     assert capsys.readouterr().out.endswith(FIRST_SCREEN)
 
 
-def test_an_answer_that_comes_later_than_the_console_is_not_shown(
+def test_response_that_arrives_after_the_console_starts_is_not_shown(
     daemon: Daemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
     answers, threads = threading.Event(), threading.active_count()

@@ -174,7 +174,7 @@ def test_impact_includes_a_failed_address_that_is_no_longer_configured():
     assert impact(world)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
 
 
-def test_without_a_majority_the_impact_says_what_the_remaining_agent_sees():
+def test_without_a_majority_the_impact_reports_what_the_remaining_agent_sees():
     world = healthy()
     for agent in ("a2", "a3"):
         world.vote(agent, {}, cut_off=True)

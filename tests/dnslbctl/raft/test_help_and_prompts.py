@@ -30,7 +30,7 @@ THREE = ClusterView(
 STATUS = picture(lb("www.example.org", ep("tcp://192.0.2.1:80")))
 
 
-def test_the_help_says_what_each_command_does(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_describes_each_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["raft", "--help"]) == 0
     text = capsys.readouterr().out
     assert [one for one in COMMANDS if f"\n  {one.replace('_', '-')} " not in text] == []

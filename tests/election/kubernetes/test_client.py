@@ -110,7 +110,7 @@ async def test_replace_of_a_deleted_or_recreated_object_is_a_conflict(
 # -------------------------------------------------------------------------------- what goes wrong
 
 
-async def test_429_raises_throttled_with_the_retry_after_time(tmp_path: Path) -> None:
+async def test_status_429_raises_throttled_with_the_retry_after_time(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         client = world.client()
         world.api.faults.append(Fault(status=429, headers={"retry-after": "7"}))

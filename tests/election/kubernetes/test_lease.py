@@ -269,7 +269,7 @@ class TestHolding:
         assert not one.is_ours
         assert one.next_call(at(25)) == Wait(1036.0)
 
-    def test_expired_lease_that_nobody_took_is_renewed_in_the_same_term(self) -> None:
+    def test_expired_unclaimed_lease_is_renewed_in_the_same_term(self) -> None:
         one = held()
         one.on_failure(at(9))
         assert not has_right(one, 11)

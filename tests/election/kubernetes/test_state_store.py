@@ -99,7 +99,7 @@ async def test_instance_with_an_expired_lease_writes_nothing(
         assert stored(ground) == before
 
 
-async def test_a_new_holder_goes_on_from_the_newest_state(ground: Ground) -> None:
+async def test_new_holder_continues_from_the_newest_state(ground: Ground) -> None:
     """This also holds before its watch has delivered anything, because a takeover reads
     the state.
     """
@@ -380,7 +380,7 @@ async def test_corrupt_configmap_error_names_recovery_step(
         assert await other.store.propose((PAUSE,)) == applied(DRAIN, DECISIONS, PAUSE)
 
 
-async def test_a_config_map_of_somebody_else_is_left_alone(ground: Ground) -> None:
+async def test_foreign_config_map_is_left_alone(ground: Ground) -> None:
     theirs = {
         "kind": "ConfigMap",
         "apiVersion": "v1",

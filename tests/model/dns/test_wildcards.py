@@ -37,7 +37,7 @@ TOP = Wildcard(f"*.{ZONE}", ("A", "MX"))
         ("a.hollow.", None),
     ],
 )
-def test_wildcard_answers_only_directly_below_the_closest_name_that_exists(
+def test_wildcard_applies_only_directly_below_the_closest_name_that_exists(
     label: str, wildcard: Wildcard | None
 ) -> None:
     name = f"{label}{ZONE}"

@@ -20,7 +20,7 @@ def told(*minutes: dict[str, bytes], start: float = HOUR) -> RecentVotes:
     return recent
 
 
-def test_each_minute_has_the_share_of_agents_that_said_up() -> None:
+def test_each_minute_has_the_share_of_agents_that_voted_up() -> None:
     both, one, none = bytes([UP, UP]), bytes([UP, DOWN]), bytes([DOWN, DOWN])
     recent = told(
         {"a": both, "b": both, "c": b""},

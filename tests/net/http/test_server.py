@@ -133,7 +133,7 @@ async def test_shutdown_closes_idle_connections_immediately(autojump_clock: Mock
     assert house.kinds == []
 
 
-async def test_at_shutdown_a_request_under_way_is_answered(autojump_clock: MockClock) -> None:
+async def test_request_in_flight_is_completed_at_shutdown(autojump_clock: MockClock) -> None:
     house = House()
     async with trio.open_nursery() as nursery:
         stream = connect(house, nursery)

@@ -57,7 +57,7 @@ async def test_handler_receives_method_path_parameters_headers_body_and_peer(
     assert request.peer == peer
 
 
-async def test_pipelined_requests_are_answered_in_order(
+async def test_pipelined_requests_are_served_in_order(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     echo = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n"
@@ -67,7 +67,7 @@ async def test_pipelined_requests_are_answered_in_order(
     assert house.kinds == []
 
 
-async def test_http_1_0_closes_after_the_answer(
+async def test_http_1_0_closes_after_the_response(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     answer = await ask(house, nursery, b"GET /fine HTTP/1.0\r\n\r\n")

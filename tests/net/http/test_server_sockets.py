@@ -101,7 +101,7 @@ async def test_unix_socket_request_carries_peer_credentials(tmp_path: Path) -> N
     assert not path.exists()
 
 
-async def test_413_is_delivered_while_client_is_still_sending(tmp_path: Path) -> None:
+async def test_status_413_is_delivered_while_client_is_still_sending(tmp_path: Path) -> None:
     # Closing with unread bytes would reset the connection, on TCP and unix sockets alike.
     house = House(PATIENT)
     unix = await open_unix(tmp_path / "a.sock")

@@ -37,7 +37,7 @@ async def test_all_pages_are_read(stage: Stage) -> None:
     assert {view["limit"] for view in views} == {1000}
 
 
-async def test_pages_may_be_shorter_than_asked_for(stage: Stage) -> None:
+async def test_pages_may_be_shorter_than_requested(stage: Stage) -> None:
     stage.api.zones.page_max = 100
     for n in range(250):
         stage.api.zones.add(f"zone{n:04}.example")

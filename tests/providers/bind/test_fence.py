@@ -337,7 +337,7 @@ async def test_cname_or_delegation_at_the_marker_name_is_refused(named: StartNam
         assert await fence.read("example.com") == TOKEN
 
 
-async def test_a_policy_without_the_marker_says_which_grant_is_missing(named: StartNamed) -> None:
+async def test_policy_without_the_marker_reports_the_missing_grant(named: StartNamed) -> None:
     options = 'update-policy { grant "dnslb-key." zonesub A AAAA; };'
     async with provider_on(named(NamedZone(ZONE, "", options))) as provider:
         with pytest.raises(

@@ -52,7 +52,7 @@ def test_comments_and_the_order_of_statements_do_not_matter() -> None:
     assert parse_key(text) == TsigKey("dnslb-key", "hmac-sha512", b"nobody may see this")
 
 
-def test_the_key_may_stand_between_other_statements() -> None:
+def test_key_may_be_between_other_statements() -> None:
     policy = "update-policy {\n\tgrant dnslb-key zonesub ANY;\n};\n"
     options = 'options { default-key "dnslb-key"; };\n'
     assert parse_key(options + WRITTEN + policy) == parse_key(WRITTEN)

@@ -58,7 +58,7 @@ async def test_name_below_a_dname_is_shown_as_an_alias(named: StartNamed) -> Non
     assert dict(reading.cnames) == {f"a.old.{ZONE}": "a.new.example.net"}
 
 
-async def test_delegated_name_is_no_name_of_the_zone(named: StartNamed) -> None:
+async def test_delegated_name_does_not_belong_to_the_zone(named: StartNamed) -> None:
     provider = provider_of(named(NamedZone(ZONE, RECORDS)))
     with pytest.raises(ProviderRefusal, match=f"cut.{ZONE} is delegated by an NS or DNAME"):
         await provider.find_zone(BELOW)
@@ -199,7 +199,9 @@ async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
         assert await fence_of(refusing).read(ZONE) is None
 
 
-async def test_frozen_zone_tells_a_wildcard_from_an_identical_record(named: StartNamed) -> None:
+async def test_wildcard_is_distinguished_from_an_identical_record_in_a_frozen_zone(
+    named: StartNamed,
+) -> None:
     server, same = named(NamedZone(ZONE, RECORDS + WILD)), f"same.{ZONE}"
     server.rndc("freeze", ZONE)
     async with provider_on(server) as provider:

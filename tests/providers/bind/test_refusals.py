@@ -182,7 +182,7 @@ async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(named: 
 
 
 @pytest.mark.usefixtures("manner")
-async def test_notzone_error_says_the_name_is_outside_the_zone(named: StartNamed) -> None:
+async def test_notzone_error_reports_that_the_name_is_outside_the_zone(named: StartNamed) -> None:
     """No plan can contain such a name today, but a changed zone cut could cause this error."""
     server = named(NamedZone(ZONE))
     link = DnsServerClient(PrimaryServer(*server.address, KEY))

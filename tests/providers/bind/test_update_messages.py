@@ -42,7 +42,7 @@ def read(wire: bytes) -> dns.update.UpdateMessage:
     return message
 
 
-def test_query_asks_for_no_recursion() -> None:
+def test_query_does_not_request_recursion() -> None:
     message = dns.message.from_wire(query("www.example.org", "AAAA", 4711))
     assert (message.id, message.flags, message.opcode()) == (4711, 0, dns.opcode.QUERY)
     assert str(message.question[0]) == "www.example.org. IN AAAA"

@@ -206,7 +206,7 @@ def answer_with_signature(server: Named, name: str) -> dns.message.Message:
 
 
 @pytest.mark.parametrize("options", [SIGNED, INLINE], ids=["dnssec-policy", "inline-signing"])
-async def test_a_change_of_a_signed_zone_is_answered_with_its_signature(
+async def test_change_of_a_signed_zone_is_served_with_its_signature(
     named: StartNamed, options: str
 ) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))

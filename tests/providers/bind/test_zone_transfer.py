@@ -283,7 +283,7 @@ async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -
         (TsigKey("nobody", "hmac-sha256", b"x"), ZONE, "rejected the TSIG key 'nobody'"),
     ],
 )
-async def test_a_refused_transfer_says_what_is_missing(
+async def test_refused_transfer_reports_what_is_missing(
     named: StartNamed, key: TsigKey | None, zone: str, sentence: str
 ) -> None:
     server = named(NamedZone(ZONE), zone_defaults=NO_TRANSFER)

@@ -52,7 +52,7 @@ def test_sdk_pages_through_zones_and_records(client: Any) -> None:
         type(record).model_validate(record.to_dict())  # The SDK itself skips validation.
 
 
-def test_filters_combine_as_match_says(client: Any) -> None:
+def test_match_parameter_decides_how_filters_combine(client: Any) -> None:
     name = {"exact": WWW.upper(), "startswith": "_dnslb."}
     assert len(list(client.dns.records.list(zone_id=ZONE_ID, name=name, match="any"))) == 3
     assert list(client.dns.records.list(zone_id=ZONE_ID, name=name)) == []

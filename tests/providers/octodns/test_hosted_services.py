@@ -187,7 +187,7 @@ async def test_proxied_name_that_others_deleted_is_restored_proxied(
     assert cf.api.at(WWW, "proxied") == {ONE: (True,)}
 
 
-async def test_new_provider_creates_a_name_proxied_if_the_plan_says_so(
+async def test_new_provider_creates_a_name_proxied_if_the_plan_requests_it(
     cf: HostedBench[Cloudflare],
 ) -> None:
     restore = Change(RRsetKey(WWW, "A"), None, rrset(WWW, ONE, TWO), "test", "drift", proxied=True)
@@ -307,7 +307,7 @@ async def test_routing_policy_blocks_only_its_name(
 @pytest.mark.parametrize(
     ("code", "error"), [("Throttling", ProviderTemporary), ("InvalidChangeBatch", ProviderRefusal)]
 )
-async def test_route53_throttling_is_no_refusal(
+async def test_route53_throttling_is_not_a_refusal(
     host: Host[Route53], code: str, error: type[Exception]
 ) -> None:
     bench = host(Route53())

@@ -31,7 +31,7 @@ def refusal(name: str, **settings: Any) -> str:
     return str(error)
 
 
-def test_missing_package_or_class_error_says_what_to_install() -> None:
+def test_missing_package_or_class_error_names_what_to_install() -> None:
     assert refusal("octodns_nowhere.NowhereProvider") == (
         "the octoDNS provider octodns_nowhere.NowhereProvider needs the package octodns_nowhere, "
         f"which is not installed: {PIP} 'dnslb[octodns]' octodns-nowhere"

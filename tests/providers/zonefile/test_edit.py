@@ -149,7 +149,7 @@ def test_change_that_would_alter_others_ttl_is_refused() -> None:
         revised(zone, change(zone, "www"))
 
 
-def test_without_a_default_ttl_lines_are_added_where_nobody_inherits() -> None:
+def test_without_a_default_ttl_lines_are_added_where_no_record_inherits_theirs() -> None:
     head = "@ 60 SOA ns1 hostmaster 7 3600 900 1w 300\n@ NS ns1\n"
     zone = zone_of("www 60 A 192.0.2.1\nmail A 192.0.2.9\n", head)
     add = change(zone, "www", "2001:db8::1", rtype="AAAA", ttl=5)

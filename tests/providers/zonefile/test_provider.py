@@ -824,7 +824,7 @@ class News:
         self.told += zones
 
 
-async def test_change_by_somebody_else_is_noticed_once(
+async def test_external_change_is_detected_once(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(disk_module, "LOOK_S", 0.01)

@@ -182,7 +182,7 @@ async def test_cancelled_http_check_yields_no_result() -> None:
         assert checker._ended == []
 
 
-async def test_an_http_check_is_cancelled_while_it_waits_for_an_answer() -> None:
+async def test_http_check_is_cancelled_while_it_waits_for_a_response() -> None:
     asked: list[bytes] = []
     serving = endpoints.serving(endpoints.answering(asked=asked))
     async with serving as port, checking() as (checker, _):

@@ -48,7 +48,7 @@ def test_the_check_after_a_failure_follows_at_once(interval_s: float) -> None:
     assert it.next_at == pytest.approx(at + interval_s)
 
 
-def test_follow_ups_go_on_until_fall_or_a_good_check() -> None:
+def test_follow_ups_continue_until_fall_or_a_passed_check() -> None:
     it = probe(fall=4)
     at = it.next_at
     checked(it, BAD, at)
@@ -122,7 +122,7 @@ def test_probe_is_in_flight_with_deadline_until_result() -> None:
     assert told == [(False, NEVER), (True, 102.5), (False, NEVER)]
 
 
-def test_messages_say_why_the_vote_is_not_up_or_may_soon_not_be() -> None:
+def test_messages_explain_why_the_vote_is_not_up_or_may_soon_not_be() -> None:
     it = probe()
     assert it.reason == NOT_CHECKED_YET
     told = []

@@ -118,7 +118,7 @@ async def probing(monitor: Monitor) -> AsyncIterator[tuple[Prober, Reports]]:
 @pytest.mark.parametrize(
     ("path", "notes"), [("/app", []), ("/index.html", ["file"]), ("/missing", ["proxy"])]
 )
-async def test_check_notes_what_answers_in_place_of_the_application(
+async def test_check_notes_what_responds_in_place_of_the_application(
     site: Site, path: str, notes: list[str]
 ) -> None:
     monitor = replace(site.monitor("web", path), expect=(200, 404))
@@ -179,7 +179,9 @@ async def test_failure_names_its_cause_and_the_fix(
     assert advice in detection_failure_advice(seen)
 
 
-async def test_full_chain_passes_and_a_foreign_ca_is_no_missing_intermediate(site: Site) -> None:
+async def test_full_chain_passes_and_a_foreign_ca_is_not_reported_as_a_missing_intermediate(
+    site: Site,
+) -> None:
     monitor = site.monitor("chain", protocol="https")
     assert (await http.check(monitor)).healthy
     foreign = HttpOptions(ca=SourcedValue("", trustme.CA().cert_pem.bytes().decode()))

@@ -54,7 +54,7 @@ def test_page_that_stays_a_file_for_a_day_counts_as_a_static_site() -> None:
         assert tracker.notes(LISTED) == {0: "file"}
 
 
-def test_responses_are_sampled_only_while_their_sign_is_steady() -> None:
+def test_responses_are_sampled_only_while_their_sign_is_stable() -> None:
     tracker, examined = OriginTracker(), []
     for now in range(15):
         if tracker.is_due(MONITOR, now):

@@ -30,7 +30,7 @@ HANDSHAKE_S = 0.05
 
 
 @pytest.mark.parametrize(("servers", "hold"), [(COUNT, True), (COUNT, False), (1, True)])
-async def test_rule_3_2_cpu_overload_from_https_checks_causes_no_down_votes(
+async def test_cpu_overload_from_https_checks_causes_no_down_votes(
     servers: int, hold: bool, tmp_path: Path, mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 3.2: the checks need 3 s of CPU per second, so they run in turn instead of

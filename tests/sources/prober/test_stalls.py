@@ -204,8 +204,9 @@ class Site:
     "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 10))]
 )
 @pytest.mark.parametrize("machine", MACHINES)
-async def test_rule_3_2_stalls_neither_cause_nor_indefinitely_delay_withdrawals(
+async def test_stalls_neither_cause_nor_indefinitely_delay_withdrawals(
     machine: str, seed: int, mock_clock: MockClock
 ) -> None:
+    """Rule 3.2 of `safety.md`."""
     mock_clock.autojump_threshold = 0
     await Site(MACHINES[machine], seed, mock_clock).run()

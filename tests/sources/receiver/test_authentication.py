@@ -85,7 +85,7 @@ async def test_rejected_agent_raises_alert_with_reason(
         await trio.sleep(0.01)
 
 
-async def test_a_request_without_a_name_is_answered_400(stage: Stage) -> None:
+async def test_request_without_a_name_gets_400(stage: Stage) -> None:
     async with stage.client(name=None) as client:
         assert (await client.get("")).status_code == 400
         assert (await client.get("", headers={"X-Agent-Name": ""})).status_code == 400

@@ -100,7 +100,7 @@ def test_report_in_list_order_is_matched_by_position() -> None:
     assert found == MatchedVotes(bytes([UP, DOWN]), decoded({1: "no"}), True, "position")
 
 
-def test_position_tells_two_monitors_of_one_address_apart() -> None:
+def test_position_distinguishes_two_monitors_of_one_address() -> None:
     found = legacy(wire(HTTP, TCP), status(HTTP, False, "code"), status(TCP, True))
     assert found.votes == bytes([DOWN, UP])
     assert found.how == "position"
@@ -298,7 +298,7 @@ def test_malformed_status_error_names_its_location(body: bytes, sentence: str) -
     assert str(refused.value) == sentence
 
 
-def test_a_text_that_is_no_utf8_is_refused() -> None:
+def test_invalid_utf8_is_refused() -> None:
     """The message is msgspec's, and differs between its releases."""
     with pytest.raises(SourceError, match="UTF-8"):
         wire(HTTP).match(b'[{"IP":"\xff","Port":0,"Healthy":true}]', rich=False)

@@ -193,7 +193,7 @@ async def test_reload_with_same_list_keeps_position_trust(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "PATCH", "OPTIONS", "HEAD"])
-async def test_other_methods_are_answered_400(stage: Stage, method: str) -> None:
+async def test_other_methods_get_400(stage: Stage, method: str) -> None:
     async with stage.client() as client:
         assert (await client.request(method, "", content=b"[]")).status_code == 400
     assert stage.receiver.counters["refused_method"] == 1

@@ -201,7 +201,7 @@ def test_chosen_check_passes_until_the_application_stops(
 @pytest.mark.parametrize(
     "layout", ["static", "static-with-error-page", "fixed-response", "fixed-404", "login"]
 )
-def test_without_such_a_check_init_says_that_only_the_web_server_is_checked(
+def test_without_such_a_check_init_reports_that_only_the_web_server_is_checked(
     way: AutoCheck, layout: str
 ) -> None:
     found = search(way, layout)
@@ -400,7 +400,7 @@ def test_search_ends_in_time_when_every_response_is_slow() -> None:
     assert simulate(send, A) == ApplicationCheck(obstacle="unfinished", front_status=404)
 
 
-def test_cache_that_answers_options_is_bypassed_with_a_unique_query() -> None:
+def test_cache_that_serves_options_is_bypassed_with_a_unique_query() -> None:
     stored: set[str] = set()
 
     async def send(server: str, method: Method, path: str) -> ClientResponse:

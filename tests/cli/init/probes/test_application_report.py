@@ -36,7 +36,7 @@ def evidence(method: Method, headers: dict[str, str]) -> Evidence:
     return Evidence(method, "/", ClientResponse(200, headers, b""))
 
 
-def test_report_says_that_a_missing_front_page_counts_as_healthy():
+def test_report_notes_that_a_missing_front_page_counts_as_healthy():
     options = evidence("OPTIONS", {})
     for status in (200, 404):
         report = describe_application_check(ApplicationCheck(options=options, front_status=status))

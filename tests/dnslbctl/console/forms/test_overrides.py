@@ -214,7 +214,7 @@ def test_burst_of_keys_has_same_effect_as_slow_typing(daemon: Daemon) -> None:
 # -------------------------------------------------------------------------------- of single forms
 
 
-def test_resume_says_what_will_be_written(daemon: Daemon) -> None:
+def test_resume_shows_what_will_be_written(daemon: Daemon) -> None:
     daemon.shown.show(PAUSED)
 
     async def hand(hands: Hands) -> None:
@@ -342,7 +342,7 @@ def test_command_result_is_shown_after_form_is_closed(daemon: Daemon) -> None:
     assert len(daemon.shown.commands) == 1
 
 
-def test_actions_that_have_nothing_to_act_on_say_so(daemon: Daemon) -> None:
+def test_actions_without_a_target_show_a_message(daemon: Daemon) -> None:
     daemon.shown.show(replace(CROWD, changes=(), released=(), attention=()))
 
     async def hand(hands: Hands) -> None:

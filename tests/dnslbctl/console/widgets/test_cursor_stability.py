@@ -20,7 +20,7 @@ async def other_order(hands: Hands, daemon: Daemon) -> None:
     await hands.until(lambda: picture.lbs["www.example.org"].head["state"] == "down")
 
 
-def test_a_list_keeps_its_order_while_somebody_chooses_a_row(daemon: Daemon) -> None:
+def test_list_keeps_its_order_while_the_operator_chooses_a_row(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("2", "down")
         before = [*rows(hands).keys]

@@ -45,7 +45,7 @@ def test_the_cursor_follows_its_row(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_a_cursor_that_nobody_moved_stays_on_the_worst_row(daemon: Daemon) -> None:
+def test_unmoved_cursor_stays_on_the_worst_row(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("2")
         assert "198.51.100.10" in marked(hands)

@@ -172,7 +172,7 @@ async def broken_off(begun: bytes) -> CheckResult:
 
 
 @pytest.mark.parametrize("rest", [b"", b"Content-", b"Content-Length: 9\r\n", b"\r\nbo"])
-async def test_a_complete_status_line_is_the_answer(rest: bytes) -> None:
+async def test_complete_status_line_decides_the_result(rest: bytes) -> None:
     assert outcome(await broken_off(b"HTTP/1.1 200 OK\r\n" + rest)) == (True, "success")
     failed = CheckResult(False, decode_reason("status code is `503`"))
     assert await broken_off(b"HTTP/1.1 503 No\r\n" + rest) == failed
