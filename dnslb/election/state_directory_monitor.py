@@ -26,6 +26,7 @@ from dnslb.election.interfaces import EventRecorder
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.model.election.lease import Lease
+from dnslb.net.clock import next_tick
 from dnslb.ports import Alerts, Elector, PublishLease
 
 CHECK_EVERY_S = 1.0
@@ -79,7 +80,7 @@ class StateDirectoryMonitor:
     async def run(self) -> None:
         """Check the directory until cancelled."""
         while True:
-            await trio.sleep(CHECK_EVERY_S)
+            await trio.sleep_until(next_tick(CHECK_EVERY_S))
             await self.check()
 
     async def require_durable(self) -> None:

@@ -26,7 +26,7 @@ from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.queries import JournalArchive
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import LogEntry, Status
-from dnslb.net.clock import Clock, mono_s
+from dnslb.net.clock import Clock, mono_s, next_tick
 from dnslb.ports import Alerts
 
 log = logging.getLogger(__name__)
@@ -200,7 +200,8 @@ class JournalRecorder:
         """Append to the current file until it is full, steps are dropped or the clock jumps."""
         try:
             while self._written < self._file_bytes_max and not (self._has_gap or self._jumped_s()):
-                await trio.sleep(WRITE_EVERY_S)
+                if self._waiting:
+                    await trio.sleep(WRITE_EVERY_S)
                 now = self._clock.now()
                 data = await self._encoded(self._lines())
                 if data:
@@ -211,7 +212,7 @@ class JournalRecorder:
                     await trio.to_thread.run_sync(self._files.sync, abandon_on_cancel=True)
                 if not self._waiting:
                     self._not_empty = trio.Event()
-                    with trio.move_on_after(_IDLE_S):
+                    with trio.move_on_at(next_tick(_IDLE_S)):
                         await self._not_empty.wait()
         except trio.Cancelled:
             with trio.move_on_after(LAST_S_MAX, shield=True):

@@ -60,6 +60,23 @@ def mono_s() -> float:
     return trio.current_time()
 
 
+_TICK_STRETCH = 1 + 1 / 256
+"""Ticks are slightly further apart than their period, so that a task that waits for N seconds to
+pass sees that at the Nth tick, even if it happens to run earlier within that tick.
+"""
+
+
+def next_tick(period_s: float) -> float:
+    """Return when a periodic task should next run: at most about ``period_s`` from now.
+
+    Tasks whose periods are multiples of each other get the same times, and so share a wake-up of
+    the event loop, which costs more than most of them do.
+    """
+    step_s = period_s * _TICK_STRETCH
+    # The margin keeps a rounding error from returning the current tick again.
+    return math.floor(mono_s() / step_s + 1.000_001) * step_s
+
+
 def boot_s() -> float:
     """Return the seconds since boot, including time spent suspended if the system supports that."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
@@ -91,13 +108,20 @@ def wall_jump_s(before: Now, after: Now) -> float:
     return (after.wall - before.wall) - (after.boot - before.boot)
 
 
+IDLE_WAIT_S_MAX = 0.125
+"""The default ``period_s`` of `StallDetector`.
+
+It is longer than Raft's default heartbeat interval, so the detector does not wake such a member.
+"""
+
+
 class StallDetector(trio.abc.Instrument):
     """Detects event loop stalls, caused by a long-running task or by the process being stopped.
 
     ``on_stall`` is called with the duration of each stall longer than ``limit_s``. Durations use
     CLOCK_MONOTONIC, so a system suspend is not a stall. The loop is woken at least every
-    ``period_s``, so that a stop during an idle wait is also detected. A wakeup costs 0.2 ms, so the
-    loop is woken only if nothing else has done so.
+    ``period_s``, so that a stop during an idle wait is also detected. Up to that much of such a
+    stop goes unmeasured. A wakeup costs 0.2 ms, so the loop is woken only if nothing else does so.
     """
 
     def __init__(
@@ -105,14 +129,14 @@ class StallDetector(trio.abc.Instrument):
         on_stall: Callable[[float], None],
         *,
         limit_s: float = 0.1,
-        period_s: float = 0.05,
+        period_s: float = IDLE_WAIT_S_MAX,
         read_s: Callable[[], float] = time.monotonic,
     ) -> None:
         if limit_s <= 0 or period_s <= 0:
             raise ValueError("limit_s and period_s must be above 0")
         self._on_stall = on_stall
         self._limit_s = limit_s
-        self._period_s = period_s
+        self.period_s = period_s
         self._read_s = read_s
         self._woke_at = math.inf
         self._due_at = math.inf
@@ -125,7 +149,7 @@ class StallDetector(trio.abc.Instrument):
         trio.lowlevel.add_instrument(self)
         try:
             while True:
-                with trio.CancelScope(deadline=mono_s() + self._period_s) as self._sleep_scope:
+                with trio.CancelScope(deadline=mono_s() + self.period_s) as self._sleep_scope:
                     await self._noticed.wait()
                 if self._noticed.is_set():
                     late_s, self._late_s = self._late_s, 0.0
@@ -146,9 +170,12 @@ class StallDetector(trio.abc.Instrument):
         self._late_s = max(self._late_s, now - self._due_at)
         if self._late_s > self._limit_s:
             self._noticed.set()
-        else:
-            self._late_s = 0.0
-            self._sleep_scope.deadline = mono_s() + self._period_s
+            return
+        self._late_s = 0.0
+        # Moving a deadline is slow, so do it only once for the iterations that follow one wakeup.
+        due_at = mono_s() + self.period_s
+        if abs(due_at - self._sleep_scope.deadline) > self.period_s / 8:
+            self._sleep_scope.deadline = due_at
 
 
 class ChangeThrottle:

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 import trio
 
 from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey
-from dnslb.net.clock import ChangeThrottle, Clock
+from dnslb.net.clock import ChangeThrottle, Clock, next_tick
 from dnslb.ports import Alerts, PublishedRecords
 from dnslb.verify.delegation import DelegationChecker
 from dnslb.verify.dns_query import DnsQueryClient, NameServer, QueryFailure, Question
@@ -80,8 +80,8 @@ class PeriodicChecker:
 
     async def _rest(self, pause_s: float) -> None:
         end_mono = self._clock.now().mono + pause_s
-        while (left_s := end_mono - self._clock.now().mono) > 0:
-            await trio.sleep(min(left_s, LOOK_S))
+        while self._clock.now().mono < end_mono:
+            await trio.sleep_until(min(end_mono, next_tick(LOOK_S)))
             for zone, doubts in list(self._suspect_rrsets.items()):
                 self._drop_resolved_mismatches(zone, doubts)
 

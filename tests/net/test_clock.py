@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 import time
+from itertools import pairwise
 
 import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dnslb.model.current_time import Now
-from dnslb.net.clock import Clock, FakeClock, StallDetector, boot_s, mono_s, wall_jump_s
+from dnslb.net.clock import Clock, FakeClock, StallDetector, boot_s, mono_s, next_tick, wall_jump_s
 from tests.patience import PATIENCE_S
 
 
@@ -59,6 +60,30 @@ async def test_wall_clock_jump_is_distinguished_from_suspend(autojump_clock: Moc
     assert wall_jump_s(before, clock.now()) == 0
     clock.jump_wall(-30)
     assert wall_jump_s(before, clock.now()) == -30
+
+
+async def test_periodic_tasks_share_their_ticks(autojump_clock: MockClock) -> None:
+    ticks: dict[tuple[float, float], list[float]] = {(0.1, 1): [], (0.7, 1): [], (0.4, 5): []}
+
+    async def repeat(start_s: float, period_s: float) -> None:
+        await trio.sleep(start_s)
+        while mono_s() < 20:
+            await trio.sleep_until(next_tick(period_s))
+            ticks[start_s, period_s].append(mono_s())
+
+    async with trio.open_nursery() as nursery:
+        for key in ticks:
+            nursery.start_soon(repeat, *key)
+    early, late, slow = ticks.values()
+    assert early == late
+    assert slow == early[4::5]
+    assert all(1 < b - a < 1.005 for a, b in pairwise(early))
+
+
+async def test_next_tick_is_always_in_the_future(autojump_clock: MockClock) -> None:
+    for _ in range(1000):
+        await trio.sleep_until(next_tick(0.1))
+    assert mono_s() == pytest.approx(100, rel=0.005)
 
 
 async def watched(*waits: tuple[float, float, float]) -> list[float]:

@@ -25,6 +25,7 @@ from dnslb.daemon.alerting.log_throttle import (
 )
 from dnslb.decide.status.explanations import plural
 from dnslb.model.views.status import MORE, Severity, Status, StatusAlert
+from dnslb.net.clock import next_tick
 
 TICK_S = 1.0
 _STEP_DOWN_S = 2.0
@@ -85,7 +86,7 @@ class AlertLog:
     async def run(self) -> None:
         """Write delayed lines when they become due, until cancelled."""
         while True:
-            await trio.sleep(TICK_S)
+            await trio.sleep_until(next_tick(TICK_S))
             if self._status is not None:
                 self._write(self._status)
 

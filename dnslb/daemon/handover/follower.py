@@ -20,7 +20,7 @@ from dnslb.model.election.successor_probe_messages import (
     ProbeTarget,
 )
 from dnslb.model.views.status import AlertFacts
-from dnslb.net.clock import mono_s
+from dnslb.net.clock import mono_s, next_tick
 
 TICK_S = 1.0
 RECHECK_S = 15.0
@@ -59,7 +59,7 @@ class Follower:
         """
         recheck_mono = mono_s() + RECHECK_S
         while not self._context.leads():
-            await trio.sleep(TICK_S)
+            await trio.sleep_until(next_tick(TICK_S))
             if is_due := mono_s() >= recheck_mono:
                 recheck_mono = mono_s() + RECHECK_S
             for provider, (target, _) in list(self._unreachable.items()):

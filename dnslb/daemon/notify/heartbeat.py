@@ -21,7 +21,7 @@ from dnslb.config.tables.notify import NotifyConfig
 from dnslb.daemon.observe.logs import file_of
 from dnslb.model.views.status import Status
 from dnslb.net.backoff import Backoff
-from dnslb.net.clock import Clock
+from dnslb.net.clock import Clock, next_tick
 from dnslb.ports import Alerts, Watched
 
 if TYPE_CHECKING:
@@ -83,7 +83,9 @@ class Heartbeat:
     async def run(self) -> None:
         """Send heartbeats until cancelled."""
         while True:
-            await trio.sleep(LOOK_S)
+            tick = next_tick(LOOK_S)
+            is_sooner = self._clock.now().mono < self._due_mono < tick
+            await trio.sleep_until(self._due_mono if is_sooner else tick)
             try:
                 await self._send_if_due()
             except Exception as error:

@@ -27,7 +27,7 @@ from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import RecordIncidents, StateChange, StoredState
 from dnslb.model.views.status import Status
 from dnslb.net.backoff import Backoff
-from dnslb.net.clock import Clock
+from dnslb.net.clock import Clock, next_tick
 from dnslb.ports import Alerts, Watched
 
 if TYPE_CHECKING:
@@ -103,7 +103,7 @@ class AlertNotifier:
         """Send due notifications until cancelled."""
         own: _StoredIncidentLog | None = None
         while True:
-            await trio.sleep(LOOK_S)
+            await trio.sleep_until(next_tick(LOOK_S))
             try:
                 if own is None:
                     told = await self._load_own()

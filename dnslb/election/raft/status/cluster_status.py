@@ -26,6 +26,7 @@ from dnslb.election.raft.status.local_alerts import UPDATE_INTERVAL_S, LocalAler
 from dnslb.election.raft.status.members import MemberInfo, MemberList
 from dnslb.election.raft.status.peer_alerts import PeerAlerts
 from dnslb.election.raft.status.shared_alerts import SharedAlerts
+from dnslb.net.clock import next_tick
 from dnslb.ports import Alerts
 
 SETTLE_UPDATES = 3
@@ -85,7 +86,7 @@ class ClusterStatus:
             self.liveness.send_progress()
             if not skips:
                 self._update_alerts(alerts)
-            await trio.sleep(UPDATE_INTERVAL_S)
+            await trio.sleep_until(next_tick(UPDATE_INTERVAL_S))
             # Stalls do not add up, so that an overloaded member still updates its alerts.
             if skips:
                 skips -= 1
@@ -95,7 +96,7 @@ class ClusterStatus:
     async def poll_peers(self) -> None:
         """Poll the peers for their alerts, configurations and clocks, until cancelled."""
         while True:
-            await trio.sleep(ASK_EVERY_S)
+            await trio.sleep_until(next_tick(ASK_EVERY_S))
             digests = self.members.peer_digests()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self.clocks.poll, digests)

@@ -16,6 +16,7 @@ from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import CHECK_EVERY_S, StateDirectoryMonitor
 from dnslb.errors import CommandRefused
+from dnslb.net.clock import next_tick
 
 RESTART_ADVICE = (
     "first back up the state with dnslbctl raft snapshot save FILE. A member that restarts "
@@ -62,7 +63,7 @@ async def hand_over_on_directory_conflict(
     Runs forever.
     """
     while True:
-        await trio.sleep(CHECK_EVERY_S)
+        await trio.sleep_until(next_tick(CHECK_EVERY_S))
         if watch.is_taken and node.member.role == "leader":
             # If no member can take over, the state directory alert stays active and the loop
             # retries.
