@@ -279,7 +279,11 @@ class _TcpCheck(Generic[K]):
         connecting[self._fd] = self
 
     def cancel(self) -> None:
-        if self._unregister():
+        if self._all.get(self._fd) is self:
+            del self._all[self._fd]
+            # Unregister explicitly. Closing is not enough while a starting child process holds a
+            # copy of the descriptor (epoll(7)), and events would then arrive for a finished check.
+            self._epoll.unregister(self._fd)
             self.sock.close()
             if self.visit is not None:
                 self.visit.has_ended = True
@@ -287,12 +291,8 @@ class _TcpCheck(Generic[K]):
     def finish(self, held: IdleConnections[K]) -> CheckResult:
         """Return the result once the socket is writable, and close or keep the connection."""
         result, visit = tcp.finish(self.sock, self.port), self.visit
-        if visit is None:
-            # The socket was registered as one-shot (`_CONNECT_EVENTS`), so it need not be
-            # unregistered.
-            del self._all[self._fd]
-        else:
-            self._unregister()
+        # The socket's one-shot event has fired, so it need not be unregistered.
+        del self._all[self._fd]
         if not result.healthy:
             self.sock.close()
         elif visit is not None and visit.keeps:
@@ -302,15 +302,6 @@ class _TcpCheck(Generic[K]):
         if visit is not None:
             held.end(visit, result.healthy, is_connected=False)
         return result
-
-    def _unregister(self) -> bool:
-        if self._all.get(self._fd) is not self:
-            return False
-        del self._all[self._fd]
-        # Unregister explicitly. Closing is not enough while a starting child process holds a copy
-        # of the descriptor (epoll(7)), and events would then arrive for a finished check.
-        self._epoll.unregister(self._fd)
-        return True
 
 
 _WRITE_EVENTS = select.EPOLLOUT | select.EPOLLONESHOT
@@ -429,10 +420,12 @@ class _HttpCheck(Generic[K]):
         Returns ``(result,)``, or ``(result, None)`` if the check should be repeated immediately.
         """
         visit, is_to_repeat = self._visit, False
-        self._unregister()
+        # The socket's one-shot event has fired, so it need not be unregistered before it is closed.
+        del self._all[self._fd]
         if visit is not None and self._stays_open:
             is_to_repeat = held.keep(visit, self.key, self._sock)
         elif self._is_last:
+            self._epoll.unregister(self._fd)
             held.dismiss(self._sock)
         else:
             self._sock.close()
@@ -444,16 +437,11 @@ class _HttpCheck(Generic[K]):
         if self.rest is not None:
             self.rest.cancel()
         elif self._all.get(self._fd) is self:
-            self._unregister()
+            del self._all[self._fd]
+            self._epoll.unregister(self._fd)  # See `_TcpCheck.cancel`.
             self._sock.close()
             if self._visit is not None:
                 self._visit.has_ended = True
-
-    def _unregister(self) -> None:
-        del self._all[self._fd]
-        # Unregister explicitly, because a starting child process may hold a copy of the descriptor;
-        # see `_TcpCheck`.
-        self._epoll.unregister(self._fd)
 
 
 class _TaskCheck(Generic[K]):

@@ -323,7 +323,10 @@ class IdleConnections(Generic[K]):
             state.closings *= SURVIVED
             self._release(state)
         try:
-            self._epoll.register(sock.fileno(), _EPOLL_EVENTS)
+            try:
+                self._epoll.modify(sock.fileno(), _EPOLL_EVENTS)
+            except FileNotFoundError:  # A check that ran as a task was not in the epoll set.
+                self._epoll.register(sock.fileno(), _EPOLL_EVENTS)
         # Registering fails if the kernel is out of memory or epoll watches; see epoll_ctl(2).
         except OSError:
             sock.close()

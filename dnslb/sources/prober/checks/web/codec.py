@@ -226,7 +226,6 @@ class CheckExchange:
         self._has_ended = False
         self._is_truncated = False
         self._reading = self._read_answer()
-        next(self._reading)
 
     @property
     def has_begun(self) -> bool:
