@@ -32,6 +32,7 @@ from dnslb.election.raft.consensus.messages import (
     from_bytes,
     to_bytes,
 )
+from dnslb.election.raft.network.direct_stream import with_direct_io
 from dnslb.election.raft.network.handshake import (
     BROKEN_STREAM,
     CLONE_CHECK_S,
@@ -461,7 +462,7 @@ class Transport:
             # This member joined a different cluster during the handshake.
             await _close(stream)
             return
-        peer, live = hello.id, _PeerStream(run)
+        peer, live, stream = hello.id, _PeerStream(run), with_direct_io(stream)
         older = self._streams.pop(peer, None)
         if older is not None:
             older.end()

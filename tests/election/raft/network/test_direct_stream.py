@@ -1,0 +1,62 @@
+"""`DirectStream` behaves like the socket stream that it wraps, in fewer event loop iterations."""
+
+from __future__ import annotations
+
+import ssl
+
+import pytest
+import trio
+from trio.testing import assert_no_checkpoints, memory_stream_pair
+
+from dnslb.election.raft.network.direct_stream import DirectStream, with_direct_io
+from dnslb.election.raft.network.handshake import BROKEN_STREAM
+
+
+def socket_streams() -> tuple[trio.SocketStream, trio.SocketStream]:
+    ours, theirs = trio.socket.socketpair()
+    return trio.SocketStream(ours), trio.SocketStream(theirs)
+
+
+async def test_small_message_is_sent_without_yielding() -> None:
+    ours, theirs = map(with_direct_io, socket_streams())
+    async with ours, theirs:
+        with assert_no_checkpoints():
+            await ours.send_all(b"heartbeat")
+        assert await theirs.receive_some(5) == b"heart"
+        assert await theirs.receive_some() == b"beat"
+
+
+async def test_data_larger_than_the_socket_buffer_arrives_completely_and_in_order() -> None:
+    ours, theirs = map(with_direct_io, socket_streams())
+    data = b"".join(number.to_bytes(4) * 256 for number in range(2000))
+
+    async def send() -> None:
+        async with ours:
+            await ours.send_all(data)
+            await ours.send_all(data)
+
+    async with theirs, trio.open_nursery() as nursery:
+        nursery.start_soon(send)
+        assert b"".join([part async for part in theirs]) == data * 2
+
+
+async def test_closed_stream_raises_errors_that_the_transport_handles() -> None:
+    ours, theirs = map(with_direct_io, socket_streams())
+    await theirs.aclose()
+    assert await ours.receive_some() == b""
+    for stream in (ours, theirs):
+        with pytest.raises(BROKEN_STREAM):
+            await stream.send_all(b"x")
+    with pytest.raises(BROKEN_STREAM):
+        await theirs.receive_some()
+    await ours.aclose()
+
+
+async def test_only_real_sockets_are_wrapped_also_below_tls() -> None:
+    in_memory, _ = memory_stream_pair()
+    assert with_direct_io(in_memory) is in_memory
+    ours, theirs = socket_streams()
+    async with ours, theirs:
+        secured = trio.SSLStream(ours, ssl.create_default_context(), server_hostname="m1")
+        assert with_direct_io(secured) is secured
+        assert isinstance(secured.transport_stream, DirectStream)
