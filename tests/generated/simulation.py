@@ -204,6 +204,9 @@ class Simulation(trio.abc.HostnameResolver):
         self.kubernetes.follow_world()
         config_files.write_all(self.world, self.directory, self._provider_settings)
 
+    def instance(self, member: str) -> Instance:
+        return self._processes[member].instance
+
     async def start(self, member: str) -> None:
         if member in self.network.isolated:
             self.network.rejoin(member)
@@ -265,7 +268,7 @@ class Simulation(trio.abc.HostnameResolver):
 
 
 @contextmanager
-def _replaced_edges(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
+def replaced_edges(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
     """Replace everything through which dnslb touches real time, threads, processes or sockets."""
     source = random.Random(simulation.scenario.seed)
     checks = partial(io_doubles.Checks, simulation.world)
@@ -346,7 +349,7 @@ def run(scenario: Scenario, log: Log | None = None) -> None:
         dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     ) as name:
         simulation = Simulation(world, Path(name))
-        with _replaced_edges(simulation, clock):
+        with replaced_edges(simulation, clock):
             violation = trio.run(main, simulation, clock=clock)
     if handler.internal_error:
         raise Violation("crash", handler.internal_error)

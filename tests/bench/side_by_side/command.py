@@ -92,7 +92,7 @@ class Round:
             program.start()
         watch = Watch(programs, self.sites)
         stack.callback(watch.close)
-        self._wait_until_ready(watch, programs)
+        self.wait_until_ready(watch, programs)
         for program, found, used_s in zip(programs, figures, self._rest(programs), strict=True):
             found.cores.append(used_s / REST_S)
             found.resident_mb.append(program.resident_mb)
@@ -112,7 +112,7 @@ class Round:
                 raise Failed(program, "ended by itself")
         return pause_s
 
-    def _wait_until_ready(self, watch: Watch, programs: Sequence[Program]) -> None:
+    def wait_until_ready(self, watch: Watch, programs: Sequence[Program]) -> None:
         everyone = [frozenset(map(octet, site.addresses)) for site in self.sites]
 
         def is_ready(observers: Sequence[Observer]) -> bool:

@@ -23,7 +23,7 @@ from tests.system.ports import HOST, free_port
 TTL_S = 60
 STOP_S_MAX = 10.0
 FORM_TRIES_MAX = 50
-_DNSLB = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
+RUN_DNSLB = "from dnslb.cli.main import cli; cli()"
 _SBIN = "/usr/sbin:/usr/local/sbin"
 _APPARMOR = Path("/etc/apparmor.d/usr.sbin.named")
 _HEAD = f"$TTL {TTL_S}\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
@@ -166,6 +166,8 @@ class Dnslb(Program):
     """dnslb with default settings, which writes to BIND."""
 
     title = "dnslb + BIND"
+    script = RUN_DNSLB
+    """The Python code that runs one instance."""
 
     @classmethod
     def version(cls) -> str:
@@ -181,9 +183,10 @@ class Dnslb(Program):
             named = str(copy if copy.exists() else shutil.copy(named, copy))
         if not (self.directory / "named.conf").exists():
             self._write_zones()
+        dnslb = sys.executable, "-c", self.script
         return [
             [named, "-g", "-c", str(self.directory / "named.conf")],
-            *([*_DNSLB, "-cfg", str(path)] for path in self._write_configurations()),
+            *([*dnslb, "-cfg", str(path)] for path in self._write_configurations()),
         ]
 
     def _write_configurations(self) -> list[Path]:

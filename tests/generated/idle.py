@@ -1,0 +1,93 @@
+"""Counts the wake-ups of idle members in simulated time: ``python -m tests.generated.idle COUNT``.
+
+The installation is that of `tests/bench/idle`: 66 healthy web servers, checked once per second. The
+output is JSON with the rates per second of each member. Checks and messages take no time here, so
+a real member is also woken by their responses.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import sys
+import tempfile
+from collections import Counter, defaultdict
+from itertools import pairwise
+from pathlib import Path
+from unittest import mock
+
+import trio
+
+from dnslb.daemon import event_loop
+from tests.generated.io_doubles import JumpingClock
+from tests.generated.network import MEMBER
+from tests.generated.scenario import Name, Scenario
+from tests.generated.simulation import Simulation, replaced_edges
+from tests.generated.world import World
+
+SETTLE_S, MEASURED_S = 45.0, 30.0
+NAMES = tuple(
+    Name(f"www{n}", tuple(range(11 * n + 1, 11 * n + 12)), check="http") for n in range(6)
+)
+
+
+class Activity(trio.abc.Instrument):
+    """Records, by member, when its tasks ran and how often its controller was woken by a timer."""
+
+    def __init__(self) -> None:
+        self.times: defaultdict[str, list[float]] = defaultdict(list)
+        self.deadlines: Counter[str] = Counter()
+        self._deadline_event = event_loop.DeadlineReached
+
+    def before_task_step(self, task: trio.lowlevel.Task) -> None:
+        if (member := task.context.get(MEMBER)) is not None:
+            self.times[member].append(trio.current_time())
+
+    def deadline_reached(self) -> object:
+        self.deadlines[MEMBER.get()] += 1
+        return self._deadline_event()
+
+    def rates(self, member: str, stall_period_s: float) -> dict[str, float]:
+        times = sorted(set(self.times[member]))
+        # The stall detector needs real time, so add the wake-ups that it would cause.
+        filled = sum(math.ceil((b - a) / stall_period_s) - 1 for a, b in pairwise(times))
+        counts = {
+            "wake_ups": len(times) + filled,
+            "task_steps": len(self.times[member]),
+            "controller_deadlines": self.deadlines[member],
+        }
+        return {name: round(count / MEASURED_S, 2) for name, count in counts.items()}
+
+
+async def measure(simulation: Simulation) -> list[dict[str, float]]:
+    trio.socket.set_custom_socket_factory(simulation.network)
+    trio.socket.set_custom_hostname_resolver(simulation)
+    activity = Activity()
+    async with trio.open_nursery() as simulation.nursery:
+        await simulation.follow_world()
+        for member in simulation.members:
+            await simulation.start(member)
+        await trio.sleep(SETTLE_S)
+        assert all(len(simulation.served(name.fqdn)[0]) == 11 for name in NAMES)
+        trio.lowlevel.add_instrument(activity)
+        with mock.patch.object(event_loop, "DeadlineReached", activity.deadline_reached):
+            await trio.sleep(MEASURED_S)
+        trio.lowlevel.remove_instrument(activity)
+        simulation.nursery.cancel_scope.cancel()
+    return [
+        activity.rates(member, simulation.instance(member).stalls.period_s)
+        for member in simulation.members
+    ]
+
+
+def main() -> None:
+    scenario = Scenario(1, NAMES, members=int(sys.argv[1]), raft_profile="lan", journal=True)
+    clock = JumpingClock()
+    with tempfile.TemporaryDirectory() as name:
+        simulation = Simulation(World(scenario, clock.current_time), Path(name))
+        with replaced_edges(simulation, clock):
+            print(json.dumps(trio.run(measure, simulation, clock=clock)))
+
+
+if __name__ == "__main__":
+    main()
