@@ -78,7 +78,11 @@ def house(directory: Path, files: dict[str, str]) -> Path:
     (directory / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text())
     rooms = [
         *re.findall(r"\w+", " ".join(CONTRACTS["layers"]["layers"])),
-        *("decide/zones", "election/raft", "net/kubernetes", "providers/octodns"),
+        *(
+            f"decide/{stage}"
+            for stage in re.findall(r"\w+", " ".join(CONTRACTS["stages"]["layers"]))
+        ),
+        *("election/raft", "net/kubernetes", "providers/octodns"),
         *("../dnslbctl", "../dnslbctl/console"),
     ]
     for room in rooms:
@@ -98,11 +102,15 @@ BREACHES = [
     ("layers", "dnslb/model/bad.py", "import dnslb.ports"),
     ("layers", "dnslb/agent/bad.py", "import dnslb.daemon"),
     ("layers", "dnslb/newroom.py", ""),
+    ("stages", "dnslb/decide/selection/bad.py", "from dnslb.decide import status"),
+    ("stages", "dnslb/decide/writes/bad.py", "def late():\n    import dnslb.decide.status"),
+    ("stages", "dnslb/decide/state/bad.py", "import dnslb.decide.selection"),
+    ("stages", "dnslb/decide/new_stage.py", ""),
     ("pure", "dnslb/errors/bad.py", "import os.path"),
     ("pure", "dnslb/model/bad.py", "from random import random"),
     ("pure", "dnslb/ports/bad.py", "import trio"),
     ("pure", "dnslb/api/bad.py", "import socket"),
-    ("pure", "dnslb/decide/bad.py", "from time import monotonic"),
+    ("pure", "dnslb/decide/health/bad.py", "from time import monotonic"),
     ("pysyncobj", "dnslb/election/raft_bad.py", "import pysyncobj"),
     ("octodns", "dnslb/providers/bad.py", "from octodns.provider.plan import Plan"),
     ("kubernetes", "dnslb/election/bad.py", "import kubernetes.client"),
@@ -122,6 +130,7 @@ LIBERTIES = {
     "dnslb/agent/good.py": "import dnslb.sources, trio",
     "dnslb/sources/good.py": "import dnslb.net, dnslb.ports, dnslb.model, trio",
     "dnslb/verify/good.py": "import dnslb.net, dnslb.ports, dnslb.model, dnslb.errors, trio",
+    "dnslb/decide/status/good.py": "import dnslb.decide.writes, dnslb.decide.health",
     "dnslb/control/good.py": "import dnslb.model, dnslb.api",
     "dnslb/election/raft/good.py": "import pysyncobj.node",
     "dnslb/net/kubernetes/connection.py": "import kubernetes",

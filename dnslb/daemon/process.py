@@ -20,10 +20,10 @@ from types import FrameType
 
 import trio
 
+from dnslb.api.text import plural
 from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader, supervisor_status
-from dnslb.decide.status import explanations
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
 from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit, return_freed_memory
 from dnslb.net.system.file_io_timeouts import BackgroundCall
@@ -113,7 +113,7 @@ async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None
     gc.collect()
     gc.freeze()
     config = instance.config
-    lbs = explanations.plural(len(config.loadbalancers), "load balancer")
+    lbs = plural(len(config.loadbalancers), "load balancer")
     lbs += f", provider {config.provider_text or 'none'}"
     log.info(
         "ready: %s, control socket %s, metrics port %d",

@@ -14,13 +14,13 @@ from pathlib import Path
 import trio
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import plural
 from dnslb.config.config import FLAGS, Config
 from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.daemon.alerting.registry import CONFIG_REFUSED
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.observe.logs import set_up_logging
-from dnslb.decide.status import explanations
 from dnslb.errors import DnslbError
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import CommandReply
@@ -111,7 +111,7 @@ def summarize_status(status: Status) -> str:
     lbs = status.loadbalancers.values()
     healthy = sum(lb.state == "healthy" for lb in lbs)
     text = "dry run" if status.dry_run else writes
-    text += f"; {explanations.plural(len(lbs), 'load balancer')}, {healthy} healthy"
+    text += f"; {plural(len(lbs), 'load balancer')}, {healthy} healthy"
     if status.gate is not None:
         text += f"; nothing is written yet: {status.gate}"
     for severity in ("critical", "warning"):
@@ -224,11 +224,11 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
         )
     instance.counters.reloads += 1
     lbs, later = len(config.loadbalancers), len(waiting)
-    message = f"the configuration was reloaded: {explanations.plural(lbs, 'load balancer')}"
+    message = f"the configuration was reloaded: {plural(lbs, 'load balancer')}"
     if leader := leader_with_other_config(instance.cluster_view(), config.digest):
         message += f"; it takes effect when the leader ({leader}) reloads the same configuration"
     # Only the event counts the settings, because the reply lists them.
-    restart = f"; a restart is required to apply {explanations.plural(later, 'setting')}"
+    restart = f"; a restart is required to apply {plural(later, 'setting')}"
     instance.note("config-reloaded", message + (restart if later else ""))
     warnings = (f"warning: {warning}" for warning in config.warnings)
     return CommandReply(True, (message, *waiting.values(), *warnings))

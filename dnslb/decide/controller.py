@@ -55,7 +55,7 @@ from dnslb.decide.state.discovered import DiscoveredEndpoints
 from dnslb.decide.state.store_client import CommandResult, StoreClient
 from dnslb.decide.status.balancer_views import BalancerPresenter
 from dnslb.decide.status.change_history import ChangeHistory
-from dnslb.decide.status.controller_log import ControllerLog
+from dnslb.decide.status.event_log import EventLog
 from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
 from dnslb.decide.status.write_log import WriteLog
@@ -125,10 +125,10 @@ class Controller:
         self._zones = zones = ZoneRegistry()
         self._store = store = StoreClient()
         self._gate = StartupGate()
-        self._log = ControllerLog()
+        self._log = EventLog()
         self._stalls = StallTracker()
-        presenter = BalancerPresenter(self._zones, self._store, self._log)
-        self._balancers = BalancerSet(self._agents, self._zones, self._store, presenter)
+        presenter = BalancerPresenter(zones, store, self._log)
+        self._balancers = BalancerSet(self._agents, zones, store, presenter)
         self._history = ChangeHistory(self._balancers.failing_for_s)
         self._write_log = log = WriteLog(self._log, self._history, self._balancers)
         planner = Planner(describe_reason)

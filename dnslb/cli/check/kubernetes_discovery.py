@@ -7,9 +7,9 @@ from pathlib import Path
 
 import trio
 
+from dnslb.api.text import plural
 from dnslb.config.tables.kubernetes_source import read_place
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
-from dnslb.decide.status.explanations import plural
 from dnslb.model.balancers.loadbalancer import KUBERNETES_ADDRESSES_MAX, LoadBalancer
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 from dnslb.net.kubernetes.session import is_installed

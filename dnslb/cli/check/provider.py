@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from dnslb.api.text import plural
 from dnslb.cli.check.provider_canary import CanaryTest
 from dnslb.cli.check.provider_readonly import ProviderFinding, ReadOnlyProviderCheck, ReportFinding
 from dnslb.cli.framework.arguments import parse_arguments
@@ -24,7 +25,6 @@ from dnslb.config.config import Config
 from dnslb.config.syntax.arguments import asks_for_help
 from dnslb.config.syntax.flag_types import SWITCH, TEXT, Flag
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
-from dnslb.decide.status.explanations import plural
 from dnslb.errors import DnslbError, InvalidValue, ProviderError
 from dnslb.model.names import to_name
 from dnslb.net.clock import Clock

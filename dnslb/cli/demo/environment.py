@@ -13,7 +13,7 @@ from typing import TextIO
 
 import trio
 
-from dnslb.decide.status.explanations import plural
+from dnslb.api.text import plural
 from dnslb.net.listeners import LOOPBACK, open_tcp
 
 NAME = "www.demo.test"

@@ -9,13 +9,13 @@ from pathlib import Path
 
 from dnslb.api.codec import Malformed, to_time
 from dnslb.api.legacy_text import change_event, change_in_past_tense
+from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_pages import REPLAY
 from dnslb.cli.framework.options import EXACT, JOURNAL, JSON, SINCE
 from dnslb.cli.framework.provider_access import load_command_config
 from dnslb.config.config import Config
 from dnslb.control.why import parse_past_time
-from dnslb.decide.status.explanations import plural
 from dnslb.errors import DnslbError
 from dnslb.journal.comparable_decisions import DecisionFilter
 from dnslb.journal.files import DIRECTORY, list_journal_files

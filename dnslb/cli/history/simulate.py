@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from dnslb.api.legacy_text import split_change_reason
+from dnslb.api.text import join_limited, plural
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.help_pages import SIMULATE
 from dnslb.cli.framework.options import DOWN
 from dnslb.cli.framework.provider_access import load_command_config
 from dnslb.cli.history.replay import existing_journal
-from dnslb.decide.status.explanations import join_limited, plural
 from dnslb.errors import DnslbError
 from dnslb.journal.failover_time import (
     DetectionTime,

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
+from dnslb.api.text import join_limited, plural
 from dnslb.cli.init.probes.application_check import ApplicationCheck
 from dnslb.cli.init.probes.application_report import (
     application_notes,
@@ -24,7 +25,6 @@ from dnslb.cli.init.probes.application_report import (
 from dnslb.cli.init.probes.service_check_presets import UDP_ADVICE
 from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
-from dnslb.decide.status.explanations import join_limited, plural
 from dnslb.model.balancers.auto_checks import (
     AutoCheck,
     DetectionResult,

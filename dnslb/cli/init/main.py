@@ -17,6 +17,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from dnslb.api.text import join_limited
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.cli.cluster.install_files import has_only_comments
 from dnslb.cli.framework.arguments import parse_arguments
@@ -56,7 +57,6 @@ from dnslb.config.syntax.arguments import scan_arguments
 from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.config.syntax.flag_types import PATH, SECRET
 from dnslb.config.tables.table_keys import REQUEST_PATH
-from dnslb.decide.status.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
 

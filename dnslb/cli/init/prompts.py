@@ -8,12 +8,12 @@ from __future__ import annotations
 import sys
 from dataclasses import replace
 
+from dnslb.api.text import join_limited
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import describe_findings
 from dnslb.cli.init.render import ACCEPTS
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation
-from dnslb.decide.status.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import read_address
 from dnslb.providers.octodns.write_behaviour import DANGER

@@ -7,10 +7,10 @@ import sys
 import textwrap
 from collections.abc import Collection, Iterator, Sequence
 
+from dnslb.api.text import join_limited
 from dnslb.cli.init.findings import Finding, findings_of, shared_findings
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
-from dnslb.decide.status.explanations import join_limited
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.sanitize_text import printable
 from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR

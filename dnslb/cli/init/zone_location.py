@@ -12,6 +12,7 @@ from itertools import starmap
 from pathlib import Path
 from typing import NamedTuple
 
+from dnslb.api.text import join_limited
 from dnslb.cli.init.dns_queries import find_zone_on_server
 from dnslb.cli.init.hosted_services import HostedDnsService, detect_hosted_service
 from dnslb.cli.init.name_servers.local_servers import LocalNameServers
@@ -21,7 +22,6 @@ from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS, check_write_permissi
 from dnslb.config.config import FLAGS_BY_KEY, Config
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems
-from dnslb.decide.status.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import read_address
 from dnslb.model.names import is_within

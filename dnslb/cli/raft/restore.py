@@ -8,8 +8,8 @@ import secrets
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from dnslb.api.text import plural
 from dnslb.config.config import Config
-from dnslb.decide.status.explanations import plural
 from dnslb.election import state_codec
 from dnslb.election.raft.consensus.log import RaftServer, majority
 from dnslb.election.raft.storage.backup import is_empty

@@ -25,6 +25,7 @@ from dnslb.advice.long_ttl import LONG_TTL
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.legacy_text import without_dry_run
 from dnslb.api.messages import Attention, Change
+from dnslb.api.text import join_limited, plural
 from dnslb.cli.check.provider_readonly import (
     ProviderFinding,
     check_marker_owner,
@@ -50,7 +51,6 @@ from dnslb.config.validation import find_pitfalls
 from dnslb.control.serializers import change_message
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
-from dnslb.decide.status.explanations import join_limited, plural
 from dnslb.election.kubernetes.state_store import NOTICE as STATE_UNREADABLE
 from dnslb.election.raft.storage.sqlite_store import copy_store
 from dnslb.errors import DnslbError, ProviderError

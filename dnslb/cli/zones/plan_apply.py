@@ -17,11 +17,11 @@ from typing import NamedTuple
 import trio
 
 from dnslb.api.messages import Change, Endpoint, StandingOrder, Status
+from dnslb.api.text import join_limited, plural
 from dnslb.api.version import STALE_HEADER
 from dnslb.cli.framework.control_client import DaemonNotRunning, call_control_api
 from dnslb.config.config import Config
 from dnslb.config.load import socket_directories
-from dnslb.decide.status.explanations import join_limited, plural
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import MANAGED_RTYPES

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from dnslb.advice.check_failures import client_certificate_expiry
 from dnslb.api.alert_kinds import Kind
-from dnslb.decide.status.explanations import join_limited
+from dnslb.api.text import join_limited
 from dnslb.model.votes.health import Report
 from dnslb.ports import Alerts
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 
 from dnslb.advice.response_origin import checked_url, describe_origin, origin_advice
 from dnslb.api.alert_kinds import Kind
-from dnslb.decide.status.explanations import join_limited
+from dnslb.api.text import join_limited
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor

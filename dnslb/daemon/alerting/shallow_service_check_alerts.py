@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.decide.status.explanations import join_limited
+from dnslb.api.text import join_limited
 from dnslb.model.checks.check_failure_reason import ReasonKind
 from dnslb.model.checks.service_protocols import MYSQL_ACCOUNT
 from dnslb.model.votes.health import UP, Report

@@ -12,10 +12,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.text import plural
+from dnslb.api.text import join_limited, plural
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.status.alerts.changes import SINGLE_NAME_KINDS
-from dnslb.decide.status.explanations import join_limited
 from dnslb.decide.status.zone_view import WRITTEN_SOON
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in

@@ -10,6 +10,7 @@ import math
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
+from dnslb.api.text import join_limited
 from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_stopped
 from dnslb.decide.events_and_actions import RespondToCommand
@@ -218,11 +219,11 @@ def _verification_gaps(status: Status, answer: RespondToCommand) -> Iterator[str
         elif zone.unasked:
             yield (
                 f"dnslb cannot query some name servers of {name}, so the change was not "
-                f"verified on them: {explanations.join_limited(zone.unasked)}"
+                f"verified on them: {join_limited(zone.unasked)}"
             )
         if proxied := sorted(zone.proxied.intersection(answer.lbs)):
             yield (
-                f"the change of {explanations.join_limited(proxied)} was verified through the "
+                f"the change of {join_limited(proxied)} was verified through the "
                 "provider's API; a proxied name does not wait for a TTL"
             )
 

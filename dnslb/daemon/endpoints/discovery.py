@@ -16,6 +16,7 @@ from typing import TypeVar
 import trio
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import plural
 from dnslb.config.file_sd.labels import TargetWarning
 from dnslb.config.file_sd.targets import ListedTarget, read_targets
 from dnslb.config.tables.endpoint_sources import SRV
@@ -24,7 +25,6 @@ from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import resolution_step
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_published
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
-from dnslb.decide.status.explanations import plural
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import (

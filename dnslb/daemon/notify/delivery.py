@@ -20,13 +20,14 @@ import trio
 from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_titles import alert_label
 from dnslb.api.codec import encode, to_time
+from dnslb.api.text import plural
 from dnslb.config.tables.http_options import read_headers
 from dnslb.config.tables.notify import NotifyConfig, is_url, with_login
 from dnslb.control.alert_facts import alert_message, linked_alert_message
 from dnslb.daemon.alerting.labels import label_of
 from dnslb.daemon.notify.incidents import Notification
 from dnslb.daemon.observe.logs import mask_secret
-from dnslb.decide.status.explanations import format_time, plural
+from dnslb.decide.status.explanations import format_time
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.sanitize_text import printable
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout

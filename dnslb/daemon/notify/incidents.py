@@ -14,9 +14,9 @@ from typing import Literal, NamedTuple
 
 from dnslb.api.alert_kinds import entry_of
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id
+from dnslb.api.text import plural
 from dnslb.daemon.alerting.labels import label_of, with_shown_subject
 from dnslb.decide.status.alerts.root_causes import root_causes_by_subject
-from dnslb.decide.status.explanations import plural
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import (

@@ -189,7 +189,9 @@ def _override(
     if kind == "drain":
         _check_drains(found, command.insist, context)
     selector = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in found)
-    overrides = _spreading(_build_overrides(command, kind, selector, context, now), command, found)
+    overrides = _mark_inheritable(
+        _build_overrides(command, kind, selector, context, now), command, found
+    )
     labels = _label_endpoints(selector, context)
     sentence = (
         f"{join_limited(labels)} {is_or_are(labels)} "
@@ -247,7 +249,7 @@ def _build_overrides(
     )
 
 
-def _spreading(
+def _mark_inheritable(
     overrides: tuple[Override, ...], command: Command, found: list[Target]
 ) -> tuple[Override, ...]:
     """Mark the overrides for later names to inherit, if the command is for a whole address."""
@@ -283,18 +285,20 @@ def _override_site(
                 "min-published; use --yes to drain the site anyway"
             )
     keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
-    orders = _build_overrides(command, kind, keys, context, now)
+    overrides = _build_overrides(command, kind, keys, context, now)
     size = f"{plural(len(found), 'endpoint')} in {plural(len(leaving), 'load balancer')}"
     where = f" in {join_limited(lbs)}" if lbs else ""
     sentence = (
         f"site {site}{where} ({size}) is "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
-        f"{_replacement_suffix(orders, context)}"
+        f"{_replacement_suffix(overrides, context)}"
     )
     stay = [b.lb.name for b, addresses in leaving if b.healthy and b.healthy <= addresses]
     if kind == "drain" and stay:
         sentence += f"; its addresses stay in DNS for {join_limited(stay)} as a last resort"
-    return AcceptedCommand((SetOverrides(orders),), sentence, *_affected_names_and_addresses(found))
+    return AcceptedCommand(
+        (SetOverrides(overrides),), sentence, *_affected_names_and_addresses(found)
+    )
 
 
 def _by_balancer(found: list[Target]) -> list[tuple[Balancer, set[str]]]:
@@ -325,7 +329,8 @@ def selects_override(
     selector: str, lb: str | None, key: tuple[str, str], context: CommandContext
 ) -> bool:
     """Return whether a command's endpoint or site and its ``--lb`` select the override ``key``."""
-    (name, subject), selector = key, normalize_selector(selector)
+    name, subject = key
+    selector = normalize_selector(selector)
     if lb is not None and not context.resolve_names(to_qualified_name(lb), [name]):
         return False
     if site_in(selector) is not None or site_in(subject) is not None:
@@ -362,18 +367,18 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
     """Refuse a drain that would leave a load balancer with too few healthy endpoints."""
     lb, healthy_now = balancer.lb, balancer.healthy
     leaving = {e.address for e in endpoints}
-    losing = healthy_now & leaving
+    healthy_leaving = healthy_now & leaving
     rest = classify_remainder(
         healthy_now, leaving, balancer.desired.addresses, lb.min_published_count
     )
-    if rest == "nothing" and not losing:
+    if rest == "nothing" and not healthy_leaving:
         raise CommandRefused(
             f"this drain would leave {lb.name} with no published address; --yes cannot "
             "override this"
         )
     if rest == "nothing":
         raise CommandRefused(
-            f"draining {join_limited(sorted(losing))} would leave {lb.name} with no "
+            f"draining {join_limited(sorted(healthy_leaving))} would leave {lb.name} with no "
             "healthy endpoint; --yes cannot override this"
         )
     if rest == "few" and not insist:
@@ -435,9 +440,8 @@ def _already_clear(command: Command, context: CommandContext) -> AcceptedCommand
                 f"{override.endpoint} is {explanations.describe_override(override)}; to clear the "
                 f"whole site, run dnslbctl{only} clear {override.endpoint}"
             )
-        if not is_site and isinstance(
-            cordon := balancer.overrides.active.get(endpoint.address), Cordon
-        ):
+        cordon = balancer.overrides.active.get(endpoint.address)
+        if not is_site and isinstance(cordon, Cordon):
             raise CommandRefused(cordon.advice)
     sentence = f"no override to clear for {labels}{where}"
     return AcceptedCommand((), sentence, *_affected_names_and_addresses(found))
@@ -484,13 +488,8 @@ def _pause_scope(command: Command, context: CommandContext) -> str:
 
 
 def _sync(command: Command, context: CommandContext) -> AcceptedCommand:
-    names = sorted(
-        {
-            name
-            for subject in command.subjects
-            for name in _resolve_names_and_zones(subject, context)
-        }
-    )
+    found = (_resolve_names_and_zones(subject, context) for subject in command.subjects)
+    names = sorted({name for some in found for name in some})
     what = join_limited(names)
     if not names:
         names, what = [*context.balancers, *context.zones], "all zones"
@@ -501,7 +500,7 @@ def _learn(command: Command, context: CommandContext) -> AcceptedCommand:
     """Discard a name's auto-detected check, so that it is detected from the current responses."""
     subject = _require_one_argument(command, "the name of one load balancer")
     name, found = to_qualified_name(subject), _resolve_load_balancers(subject, context)
-    if not (visited := [one for one in found if context.balancers[one].lb.visits.servers]):
+    if not (detected := [one for one in found if context.balancers[one].lb.visits.servers]):
         raise CommandRefused(
             f"{name} has no auto-detected check to reset; its health checks are set in "
             "the configuration"
@@ -509,7 +508,7 @@ def _learn(command: Command, context: CommandContext) -> AcceptedCommand:
     sentence = (
         f"dnslb is choosing a new health check for {name}, based on its servers' current responses"
     )
-    return AcceptedCommand((RecordAutoChecks(dict.fromkeys(visited)),), sentence)
+    return AcceptedCommand((RecordAutoChecks(dict.fromkeys(detected)),), sentence)
 
 
 def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]:
@@ -543,9 +542,8 @@ def _resume(command: Command, context: CommandContext) -> AcceptedCommand:
         scope = to_qualified_name(command.subjects[0])
         scopes = (scope,) if scope in pauses else tuple(s for s in pauses if plain_name(s) == scope)
         if not scopes:
-            if (
-                wider := _covering_pause(_resolve_names_and_zones(scope, context), pauses, context)
-            ) is not None:
+            names = _resolve_names_and_zones(scope, context)
+            if (wider := _covering_pause(names, pauses, context)) is not None:
                 raise CommandRefused(f"{scope} is paused {_describe_wider_pause(wider)}")
             return AcceptedCommand((), f"{scope} is not paused")
     if not scopes:
@@ -573,10 +571,8 @@ def _covering_pause(
 
 def _describe_wider_pause(pause: Pause) -> str:
     step = f"dnslbctl resume {pause.scope}".strip()
-    return (
-        f"because {f'updates for {pause.scope}' if pause.scope else 'all DNS updates'} are paused; "
-        f"to resume them, run {step}"
-    )
+    updates = f"updates for {pause.scope}" if pause.scope else "all DNS updates"
+    return f"because {updates} are paused; to resume them, run {step}"
 
 
 def _resolve_held_changes(command: Command, context: CommandContext) -> list[HeldChange]:
@@ -585,18 +581,17 @@ def _resolve_held_changes(command: Command, context: CommandContext) -> list[Hel
         raise CommandRefused("expected the id of a held change; see dnslbctl changes")
     found = []
     for id_ in dict.fromkeys(command.subjects):
-        held = context.held.get(id_)
-        if held is None and (returns := _held_failbacks(id_, context)):
-            found += returns
-            continue
-        if held is None and not _HELD_ID.fullmatch(id_):
+        if id_ in context.held:
+            found.append(context.held[id_])
+        elif failbacks := _held_failbacks(id_, context):
+            found += failbacks
+        elif not _HELD_ID.fullmatch(id_):
             raise CommandRefused(_explain_not_an_id(id_, command, context))
-        if held is None:
+        else:
             raise CommandRefused(
                 f"no held change has the id {id_}; it may have been applied or replaced already, "
                 "so run dnslbctl changes for the current ids"
             )
-        found.append(held)
     return found
 
 
@@ -668,9 +663,8 @@ def _drop(command: Command, context: CommandContext, now: Now) -> AcceptedComman
 
 
 def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
-    name = to_qualified_name(
-        _require_one_argument(command, "the name of one released load balancer")
-    )
+    subject = _require_one_argument(command, "the name of one released load balancer")
+    name = to_qualified_name(subject)
     owned = {key.name for key in context.owned}
     if name not in owned:
         # Releasing a name can delete its records, so refuse a name that matches several providers.

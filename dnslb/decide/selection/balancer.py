@@ -21,6 +21,7 @@ from dnslb.decide.selection.history import OutageRecovery, Replacements, missing
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory, SelectionInput
 from dnslb.decide.selection.overrides import OverrideHistory
 from dnslb.decide.selection.result import DesiredAddresses
+from dnslb.decide.zones.registry import Unserved
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import OperatorState
@@ -54,8 +55,8 @@ class Balancer:
     def __init__(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
         self.lb = lb
         self.zone: str | None = None
-        self.unserved = ""
-        """Why DNS does not serve this load balancer's records; "" if no problem is known."""
+        self.unserved: Unserved | None = None
+        """Why DNS does not serve this load balancer's records; None if no problem is known."""
         self.frozen: str | type[Exception] | None = lb.fault or None
         """The configuration error or the kind of exception that froze the load balancer."""
         self.view: LoadBalancerView | None = None

@@ -175,7 +175,7 @@ class BalancerSet:
         self.due.put(name, float("inf"))
         ours = self._store.owned_addresses(name)
         published = self._published_addresses(name, ours, reads_zones)
-        balancer.unserved = self._zones.not_served_reason(name) if reads_zones else ""
+        balancer.unserved = self._zones.not_served_reason(name) if reads_zones else None
         if balancer.frozen is not None:
             balancer.freeze(balancer.frozen, published)
             return self._listener.frozen_view(balancer, published, reads_zones)

@@ -41,12 +41,12 @@ def overrides_for_later_names(overrides: Overrides, settings: Settings) -> Itera
     These are the copies, and each original whose `Override.covered` changes. That list is emptied
     once no name has the address, or a newer command was given for it.
     """
-    spreading = sorted((o for o in overrides.values() if o.covered), key=lambda o: o.created_wall)
-    newest = {one.address: one for one in spreading}
+    inheritable = sorted((o for o in overrides.values() if o.covered), key=lambda o: o.created_wall)
+    newest = {one.address: one for one in inheritable}
     keys = _keys_by_address(set(newest), settings) if newest else {}
     # A load balancer with a configuration error may still have the address.
     is_complete = not any(lb.fault for lb in settings.loadbalancers)
-    for one in spreading:
+    for one in inheritable:
         is_unused = is_complete and not keys[one.address]
         if is_unused or one.kind == "force-up" or one is not newest[one.address]:
             yield replace(one, covered=())

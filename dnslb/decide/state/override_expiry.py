@@ -58,9 +58,9 @@ class OverrideExpiry:
         before, self._operator = self._operator, operator
         if operator.overrides is before.overrides and operator.pauses is before.pauses:
             return
-        known, orders = set(_periods(before)), set(_periods(operator))
-        self._expires_boot = {one: at for one, at in self._expires_boot.items() if one in orders}
-        for created_wall, expires_wall in orders - known if not first else ():
+        known, periods = set(_periods(before)), set(_periods(operator))
+        self._expires_boot = {one: at for one, at in self._expires_boot.items() if one in periods}
+        for created_wall, expires_wall in periods - known if not first else ():
             given_s, left_s = expires_wall - created_wall, expires_wall - now.wall
             # Another member may have set the creation and expiry times, and its clock may differ
             # from ours. If the remaining time is not between zero and the full duration, use the
@@ -68,16 +68,16 @@ class OverrideExpiry:
             lasts_s = left_s if 0 < left_s < given_s else given_s
             self._expires_boot[created_wall, expires_wall] = now.boot + lasts_s - _TOLERANCE_S
 
-    def remaining_s(self, order: OverrideOrPause, now: Now) -> float | None:
+    def remaining_s(self, entry: OverrideOrPause, now: Now) -> float | None:
         """Return the seconds until an override or pause expires, or None if it never does."""
-        if order.expires_wall is None:
+        if entry.expires_wall is None:
             return None
         at_boot = self._expires_boot.get(
-            (order.created_wall, order.expires_wall), self._clock_trusted_boot
+            (entry.created_wall, entry.expires_wall), self._clock_trusted_boot
         )
-        return max(order.expires_wall - now.wall, at_boot - now.boot, 0.0)
+        return max(entry.expires_wall - now.wall, at_boot - now.boot, 0.0)
 
 
 def _periods(operator: OperatorState) -> Iterator[_Period]:
-    orders: list[OverrideOrPause] = [*operator.overrides.values(), *operator.pauses.values()]
-    return ((one.created_wall, one.expires_wall) for one in orders if one.expires_wall is not None)
+    entries: list[OverrideOrPause] = [*operator.overrides.values(), *operator.pauses.values()]
+    return ((one.created_wall, one.expires_wall) for one in entries if one.expires_wall is not None)

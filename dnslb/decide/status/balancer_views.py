@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from dnslb.api.text import endpoint_name, plural
-from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.health.votes import AgentState, VoteCount
 from dnslb.decide.selection.balancer import Balancer, Evaluation
@@ -14,8 +13,10 @@ from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status import explanations
 from dnslb.decide.status.agent_views import describe_agent
 from dnslb.decide.status.endpoint_views import EndpointSnapshot
+from dnslb.decide.status.event_log import EventLog
 from dnslb.decide.status.selection_text import SelectionText, describe_exempt_cordons
 from dnslb.decide.status.vote_text import describe_state_change
+from dnslb.decide.status.zone_view import describe_unserved
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
@@ -34,7 +35,7 @@ The failure of one shared server can change a thousand endpoints at once.
 class BalancerPresenter:
     """The `BalancerListener` that turns evaluations into views and event log entries."""
 
-    def __init__(self, zones: ZoneRegistry, store: StoreClient, log: EventLogBuffer) -> None:
+    def __init__(self, zones: ZoneRegistry, store: StoreClient, log: EventLog) -> None:
         self._zones = zones
         self._store = store
         self._log = log
@@ -107,9 +108,7 @@ class BalancerPresenter:
             desired=desired.addresses,
             published=published,
             rule=desired.rule,
-            sentence=f"not updated, because {balancer.unserved}"
-            if balancer.unserved
-            else explanation,
+            sentence=describe_unserved(balancer.unserved) if balancer.unserved else explanation,
             explanation=explanation,
             frozen=None,
             history=_decision_history(balancer, explanation, now),

@@ -1,4 +1,4 @@
-"""Formats the text that explains health states, changes and lagging servers to operators.
+"""Formats the text that explains overrides, changes and lagging servers to operators.
 
 Nothing here affects DNS.
 """
@@ -9,11 +9,7 @@ import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from dnslb.api.text import (
-    is_or_are as is_or_are,  # noqa: PLC0414
-    join_limited as join_limited,  # noqa: PLC0414
-    plural as plural,  # noqa: PLC0414
-)
+from dnslb.api.text import join_limited, plural as plural  # noqa: PLC0414
 from dnslb.model.dns.records import ServerLag, serial_distance
 from dnslb.model.operator_commands import Cordon, Override, Pause
 

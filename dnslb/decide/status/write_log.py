@@ -8,10 +8,10 @@ from dataclasses import replace
 from dnslb.api.legacy_text import change_event
 from dnslb.api.text import join_limited
 from dnslb.decide.changes.held_changes import HeldChange
-from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.status import explanations
 from dnslb.decide.status.change_history import ChangeHistory, change_id
+from dnslb.decide.status.event_log import EventLog
 from dnslb.decide.zones.zone import Approvals, UnconfirmedWrite
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import (
@@ -36,7 +36,7 @@ UNANSWERED = "the provider's response was lost, but the change was applied"
 class WriteLog:
     """Implements `WriteListener`: logs and counts, and marks verified changes in the history."""
 
-    def __init__(self, log: EventLogBuffer, history: ChangeHistory, balancers: BalancerSet) -> None:
+    def __init__(self, log: EventLog, history: ChangeHistory, balancers: BalancerSet) -> None:
         self._log = log
         self._history = history
         self._balancers = balancers

@@ -1,4 +1,4 @@
-"""Builds the view of a zone, and words why its changes are not being written."""
+"""Builds the view of a zone, and words why it is not written or does not serve a name."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dnslb.api import legacy_text
 from dnslb.decide.guard.startup_gate import GateState
 from dnslb.decide.status.plan_text import describe_wait
+from dnslb.decide.zones.registry import Unserved
 from dnslb.decide.zones.zone import WriteBlock, ZoneState
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ZoneView
@@ -23,6 +24,22 @@ _BLOCKS: Mapping[WriteBlock, str] = {
 }
 WRITTEN_SOON = (_BLOCKS["in-flight"], _BLOCKS["interval"])
 """The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
+_UNSERVED = {
+    "lookup": "the zone lookup failed: {}",
+    "no-zone": "the provider has no zone for it",
+    "deleted": "zone {} no longer exists at the provider",
+    "moved": "the name has moved to zone {}, which could not be read yet",
+    "hidden": "the name belongs to another zone, not to {}",
+    "addresses": "the name has address records instead of a CNAME",
+    "no-cname": "the name cannot hold a CNAME",
+    "alias": "the name has a record that cannot coexist with address records",
+    "cname": "the name is a CNAME to {}",
+}
+
+
+def describe_unserved(why: Unserved) -> str:
+    """Return the sentence of a load balancer whose records DNS does not serve."""
+    return f"not updated, because {_UNSERVED[why.cause].format(why.detail)}"
 
 
 def describe_block(zone: ZoneState, settings: Settings) -> str | None:

@@ -126,10 +126,9 @@ class RateLimitPacer:
         for provider in settings.providers:
             if (limits := provider.capabilities.call_limits) is not None:
                 known = before.get(provider.name)
-                is_same = known is not None and known.limits == limits
-                self._accounts[provider.name] = (
-                    known if known and is_same else _ProviderBudget(limits)
-                )
+                if known is None or known.limits != limits:
+                    known = _ProviderBudget(limits)
+                self._accounts[provider.name] = known
 
     def _account(self, name: str) -> _ProviderBudget | None:
         if not self._accounts:
@@ -230,12 +229,12 @@ class RateLimitPacer:
         if (account := self._account(zone)) is not None:
             account.grants.pop((zone, RoutineWork.REPAIR), None)
 
-    def search_interval_s(self, name: str) -> float:
+    def lookup_interval_s(self, name: str) -> float:
         """Return the minimum time between two lookups of a zone that does not exist."""
         account = self._account(name)
         return 0.0 if account is None else account.budget.interval_s(Cost(1)) / _LOOKUP_SHARE
 
-    def record_searches(self, names: Collection[str], mono: float) -> None:
+    def record_lookups(self, names: Collection[str], mono: float) -> None:
         """Charge repeated zone lookups for these names, at one call per provider."""
         for account in {self._account(name) for name in names}:
             if account is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Set as AbstractSet
 from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
 
 from dnslb.decide.events_and_actions import Action, ClaimMarker, FindZones, ReadZone
 from dnslb.decide.zones.failure_backoff import (
@@ -84,6 +85,16 @@ _REQUESTS_PER_PASS = 50
 """The maximum number of provider requests for zones, such as reads, that one controller pass
 starts.
 """
+
+
+class Unserved(NamedTuple):
+    """Why DNS does not serve the records that dnslb publishes at a name."""
+
+    cause: Literal[
+        "lookup", "no-zone", "deleted", "moved", "hidden", "addresses", "no-cname", "alias", "cname"
+    ]
+    detail: str = ""
+    """The lookup's error, the CNAME's target, or else the name of the zone."""
 
 
 class ZoneRegistry:
@@ -332,7 +343,7 @@ class ZoneRegistry:
         self._names_without_zone.add(name)
         if result is None:
             lookup.missing, lookup.streak = True, None
-            wait_s = max(_UNSERVED_RETRY_S, self.pacing.search_interval_s(name))
+            wait_s = max(_UNSERVED_RETRY_S, self.pacing.lookup_interval_s(name))
         else:
             lookup.missing, lookup.streak = False, add_failure(lookup.streak, result, now)
             self.record_outage_failure(name, lookup.streak, result)
@@ -446,7 +457,7 @@ class ZoneRegistry:
             self._lookups[name].pending_at = provider = self._provider_state(name)
             provider.lookups += 1
             provider.read_from_mono = mono + _LOOKUP_WAIT_S_MAX
-        self.pacing.record_searches([name for name in names if self._lookups[name].missing], mono)
+        self.pacing.record_lookups([name for name in names if self._lookups[name].missing], mono)
         return [FindZones(tuple(names))]
 
     def _start_claim(self, zone: ZoneState, token: FencingToken, mono: float) -> list[Action]:
@@ -567,37 +578,33 @@ class ZoneRegistry:
             lookup.not_before_mono = float("-inf")
         self._lookup_due_mono = float("-inf")
 
-    def not_served_reason(self, name: str) -> str:
-        """Return why DNS does not serve the records published at ``name``; "" if no reason is
-        known.
-        """
+    def not_served_reason(self, name: str) -> Unserved | None:
+        """Return why DNS does not serve the records published at ``name``, if a reason is known."""
         zone = self.zone_of(name)
         if zone is None:
-            lookup = self._lookups.get(name)
-            if lookup is not None and lookup.streak is not None:
-                return f"the zone lookup failed: {lookup.streak.error.rstrip('.')}"
-            return "the provider has no zone for it" if lookup and lookup.missing else ""
-        if zone.missing:
-            return f"zone {zone.name} no longer exists at the provider"
-        if name in zone.came_from:
-            return f"the name has moved to zone {zone.name}, which could not be read yet"
+            lookup = self._lookups.get(name, _ZoneLookup())
+            if lookup.streak is not None:
+                return Unserved("lookup", lookup.streak.error.rstrip("."))
+            return Unserved("no-zone") if lookup.missing else None
+        if zone.missing or name in zone.came_from:
+            return Unserved("deleted" if zone.missing else "moved", zone.name)
         if name in zone.hidden:
-            return f"the name belongs to another zone, not to {zone.name}"
+            return Unserved("hidden", zone.name)
         lb = self._settings.by_name.get(name)
         if lb is not None and lb.policy.is_cname:
             if any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
-                return "the name has address records instead of a CNAME"
+                return Unserved("addresses")
             if (name, CNAME) in zone.rrsets:
-                return ""
+                return None
             if (blocker := zone.blockers.get(RRsetKey(name, CNAME))) and blocker.is_conflict:
-                return "the name cannot hold a CNAME"
-        if name in zone.cnames:
-            is_blocked = any((name, rtype) in zone.blockers for rtype in ADDRESS_RTYPES)
-            if is_blocked and (name, CNAME) not in zone.rrsets:
-                # The record may have a provider-specific type, such as ALIAS or LUA.
-                return "the name has a record that cannot coexist with address records"
-            return f"the name is a CNAME to {zone.cnames[name].removesuffix('.')}"
-        return ""
+                return Unserved("no-cname")
+        if name not in zone.cnames:
+            return None
+        is_blocked = any((name, rtype) in zone.blockers for rtype in ADDRESS_RTYPES)
+        if is_blocked and (name, CNAME) not in zone.rrsets:
+            # The record may have a provider-specific type, such as ALIAS or LUA.
+            return Unserved("alias")
+        return Unserved("cname", zone.cnames[name].removesuffix("."))
 
     def _keys_of(self, name: str) -> list[RRsetKey]:
         """Return the keys of the RRsets that dnslb manages at ``name``.

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from dnslb.advice.response_origin import LOGIN_ADVICE
+from dnslb.api.text import join_limited
 from dnslb.cli.init.probes.app_response_detection import is_cache_hit
 from dnslb.cli.init.probes.application_check import ApplicationCheck, Evidence, Obstacle
-from dnslb.decide.status.explanations import join_limited
 from dnslb.model.checks.response_origin import passed_through_cache
 from dnslb.net.http.cache_busting import PARAMETER, has_unique_query
 

@@ -10,10 +10,10 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from dnslb.api.text import join_limited, plural
 from dnslb.config.tables.kubernetes_source import KubernetesSource
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import CheckedNode, Listing, is_private
 from dnslb.daemon.endpoints.kubernetes_discovery.requests import RESOURCES, describe_objects
-from dnslb.decide.status.explanations import join_limited, plural
 from dnslb.errors import (
     KubernetesError,
     KubernetesInvalidResponse,

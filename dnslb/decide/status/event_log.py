@@ -1,4 +1,4 @@
-"""Words the event log entries about the lease, commands, the state store and the event loop."""
+"""Collects the event log and the counters, and words the entries that the controller reports."""
 
 from __future__ import annotations
 
@@ -7,22 +7,26 @@ from itertools import islice
 
 from dnslb.api.legacy_text import change_event
 from dnslb.api.text import plural
-from dnslb.decide.event_log_buffer import EventLogBuffer
+from dnslb.decide.events_and_actions import Action, Log
 from dnslb.decide.state.store_client import CommandResult
 from dnslb.decide.status.peer_changes import changes_between
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.auto_checks import AutoCheck, describe_check
 from dnslb.model.current_time import Now
+from dnslb.model.dns.records import Failure
 from dnslb.model.election.lease import Lease
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import Checkpoint
+from dnslb.model.views.status import LogEntry
 from dnslb.model.votes.health import LONG_STALL_S
 
 _DETECTIONS_LOGGED_MAX = 20
 """The most auto-detected checks that are logged per pass."""
 _CHANGES_LOGGED_MAX = 100
 """The most DNS changes by another instance that are logged per pass."""
+_REFUSAL_LOG_INTERVAL_S = 300.0
+"""The minimum time between two log entries for the same repeated refusal."""
 _STALL_LOG_INTERVAL_S = 60.0
 """The minimum time between log entries for short stalls, which can occur every second.
 
@@ -30,14 +34,44 @@ Long stalls are always logged.
 """
 
 
-class ControllerLog(EventLogBuffer):
-    """The event log, with the entries that the controller itself reports."""
+class EventLog:
+    """Buffers event log entries until the end of a pass, and counts events since startup."""
 
     def __init__(self) -> None:
-        super().__init__()
+        # The counters, keyed by ``name`` or ``name:label``.
+        self.counters: dict[str, float] = {}
+        self._entries: list[LogEntry] = []
+        self._refusals: dict[str, float] = {}
         # The durations of the short stalls since the last log entry.
         self._unlogged_stalls: list[float] = []
         self._stall_logged_mono = float("-inf")
+
+    def count(self, name: str, label: str = "") -> None:
+        key = f"{name}:{label}" if label else name
+        self.counters[key] = self.counters.get(key, 0) + 1
+
+    def log(self, kind: str, message: str, now: Now, **fields: object) -> None:
+        self._entries.append(LogEntry(now.wall, kind, message, fields))
+
+    def log_failure(
+        self, kind: str, message: str, failure: Failure, now: Now, **fields: object
+    ) -> None:
+        """Log a provider failure.
+
+        A refusal that is retried frequently is logged only once per `_REFUSAL_LOG_INTERVAL_S`.
+        """
+        if failure.kind == "refused" and failure.refused_s_max is not None:
+            oldest_mono = now.mono - _REFUSAL_LOG_INTERVAL_S
+            self._refusals = {m: at for m, at in self._refusals.items() if at > oldest_mono}
+            if message in self._refusals:
+                return
+            self._refusals[message] = now.mono
+        self.log(kind, message, now, **fields)
+
+    def drain(self) -> list[Action]:
+        """Return the entries logged since the last call, as `Log` actions."""
+        entries, self._entries = self._entries, []
+        return [Log(entry) for entry in entries]
 
     def on_report(self, *, is_ignored: bool) -> None:
         self.count("reports")
