@@ -112,7 +112,7 @@ class RaftCoordinator(Coordinator):
             await super().serve(handlers, task_status)
             return
         async with trio.open_nursery() as serving:
-            await serving.start(self._listener.serve, handlers, self._member.accept)
+            await serving.start(self._listener.serve, handlers, self._member.node.transport.accept)
             with self._member_scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._listener.watch, self._member.own_alerts)
@@ -140,7 +140,7 @@ class RaftCoordinator(Coordinator):
 
     def close_connections(self) -> None:
         self._listener.shut()
-        self._member.disconnect_peers()
+        self._member.node.transport.hang_up_all()
         self._member_scope.cancel()
 
     async def aclose(self) -> None:
@@ -170,7 +170,7 @@ class RaftCoordinator(Coordinator):
         return await self._member.router.stamp(age_s, timeout_s)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
-        return await self._member.perform(command, timeout_s)
+        return await self._member.router.perform(command, timeout_s)
 
     async def read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
         return await self._member.read(path, parameters) if self._is_participant else None
@@ -178,13 +178,13 @@ class RaftCoordinator(Coordinator):
     async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
         if not self._is_participant:
             return await super().read_members(path, parameters)
-        return await self._member.read_members(path, parameters)
+        return await self._member.forwarding.query_members(path, parameters)
 
     async def snapshot(self) -> Backup:
         return await self._member.snapshot()
 
     def share_report(self, report: Report) -> None:
-        self._member.report(report)
+        self._member.source.relay(report)
         if self._voting.add_report(report):
             self._daemon.voters(self._voting.agents)
 

@@ -79,12 +79,10 @@ from dnslb.model.election.cluster import (
     ClusterCommand,
     ClusterReply,
     ClusterView,
-    MemberAnswers,
 )
 from dnslb.model.election.lease import EPOCH_MAX, next_epoch
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import StatusAlert
-from dnslb.model.votes.health import Report
 from dnslb.net.clock import Clock
 
 LET_LEAD_S = 1.0
@@ -115,7 +113,8 @@ class MemberOptions:
 class RaftElection:
     """A complete Raft member. Implements `dnslb.ports.Cluster`.
 
-    Its attributes ``store``, ``elector`` and ``source`` implement the daemon's other ports.
+    Its attributes ``store``, ``elector`` and ``source`` implement the daemon's other ports;
+    ``router`` runs operator commands, and ``forwarding`` queries the other members.
     ``own_alerts`` takes alerts about this member's own files, which the other members also show.
     Raises `LocalError` if the state directory or its contents are unusable.
     """
@@ -215,7 +214,7 @@ class RaftElection:
             rank_successors=lambda: rank_successors(node, self.status.poller),
         )
         self._membership = membership = MembershipChanges(node)
-        self._forwarding = forwarding = LeaderForwarding(node, self, note)
+        self.forwarding = forwarding = LeaderForwarding(node, self, note)
         self.successors = RaftSuccessors(node, forwarding, elector, around.probe)
         self.router = CommandRouter(node, machine, elector, forwarding, self._perform_durably)
         self._cluster_bootstrap = ClusterBootstrap(
@@ -262,7 +261,7 @@ class RaftElection:
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._commands.operations.run)
-            nursery.start_soon(self._forwarding.run)
+            nursery.start_soon(self.forwarding.run)
             nursery.start_soon(self.status.run, self._around.alerts)
             nursery.start_soon(self.status.poll_peers)
             await nursery.start(self.node.run)
@@ -272,21 +271,12 @@ class RaftElection:
             self._after_event()
             task_status.started()
 
-    async def accept(self, stream: trio.abc.Stream, begun: bytes) -> None:
-        """Serve an incoming connection from another member; ``begun`` is the data already read."""
-        await self.node.transport.accept(stream, begun)
-
-    def disconnect_peers(self) -> None:
-        """Close all peer connections, so that the other members notice the shutdown at once."""
-        for peer in self.node.transport.peers:
-            self.node.transport.disconnect(peer)
-
     def _after_event(self) -> None:
         """Notify all components after a Raft event, in the same turn of the event loop."""
         self.store.after_event()
         self.elector.after_event()
         self.status.leader_changes.after_event()
-        self._forwarding.after_event()
+        self.forwarding.after_event()
         peers = self.node.transport.peers
         if peers != self._connected:
             self._update_connections(peers)
@@ -308,10 +298,10 @@ class RaftElection:
             self.source.disconnected(gone)
             self.status.liveness.disconnected(gone)
             self.status.poller.disconnected(gone)
-            self._forwarding.disconnected(gone)
+            self.forwarding.disconnected(gone)
         for new in sorted(peers - before):
             self.status.connected(new)
-            self._forwarding.send(new, self.status.members.own_software)
+            self.forwarding.send(new, self.status.members.own_software)
             self.source.connected(new)
 
     def _update_voters(self) -> bool:
@@ -347,7 +337,7 @@ class RaftElection:
             case ReachablePeersMessage():
                 self.status.liveness.receive_reachable(peer, message)
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest() | LeaderReply():
-                self._forwarding.receive(peer, message)
+                self.forwarding.receive(peer, message)
 
     def _on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:
         self.status.failures.record(peer, failure)
@@ -364,7 +354,7 @@ class RaftElection:
         if digest != self.status.members.digest:
             self.status.members.digest = digest
             for peer in self.node.transport.peers:
-                self._forwarding.send(peer, self.status.members.own_software)
+                self.forwarding.send(peer, self.status.members.own_software)
             self._check_agreement()
 
     async def yield_to_other_config(self) -> None:
@@ -439,23 +429,11 @@ class RaftElection:
             return None
         if member.leader is None:
             raise NoLeader(f"{member.id} cannot find a leader")
-        return await self._forwarding.forward_query(member.leader, path, parameters)
+        return await self.forwarding.forward_query(member.leader, path, parameters)
 
     async def snapshot(self) -> Backup:
         """Return the replicated state for a backup. Raises `CommandRefused` if it is empty."""
         return await take_backup(self.node, self.machine, self.execute)
-
-    async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
-        """Send a query to every other member, and return each one's own response."""
-        return await self._forwarding.query_members(path, parameters)
-
-    async def perform(self, command: Command, timeout_s: float) -> CommandReply:
-        """Execute an operator command, forwarding it if necessary. Raises `CommandRefused`."""
-        return await self.router.perform(command, timeout_s)
-
-    def report(self, report: Report) -> None:
-        """Relay a health report that this member received to the other members."""
-        self.source.relay(report)
 
     def set_alerts(self, rows: Sequence[StatusAlert]) -> None:
         """Set this member's alerts, which the other members also show while it is the leader."""

@@ -268,7 +268,7 @@ class RaftCluster:
     async def _serve(self, daemon: RaftDaemon, stream: trio.abc.Stream) -> None:
         with trio.CancelScope() as scope:
             daemon.serving.append(scope)
-            await daemon.member.accept(stream, b"")
+            await daemon.member.node.transport.accept(stream, b"")
 
     async def shut(self, daemon: RaftDaemon) -> None:
         """As kill -9: nothing is said any more."""

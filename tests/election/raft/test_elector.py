@@ -449,7 +449,7 @@ async def test_a_command_waits_until_a_new_leader_may_write(
         (successor,) = heirs
         assert successor.lease is None
         asked = successor if by_heir else others[successor is others[0]]
-        reply = await asked.member.perform(Command("sync", (), "eve"), 5)
+        reply = await asked.member.router.perform(Command("sync", (), "eve"), 5)
         assert reply.sentences == (f"done by {successor.name}",)
         assert successor.lease is not None
 

@@ -142,15 +142,6 @@ def greeting_from_bytes(data: bytes) -> Greeting:
     return decode(_greetings, data, "invalid Raft handshake")
 
 
-def decode_clone_check_message(data: bytes) -> RunCheck:
-    """Decode a handshake message of the clone check.
-
-    That is a `RunIdMessage`, `CloneCheckResult` or `HandshakeComplete`. Raises `InvalidValue` for
-    anything else.
-    """
-    return decode(_run_checks, data, "invalid Raft handshake message")
-
-
 class FrameReader:
     """Splits a byte stream into length-prefixed frames.
 
@@ -386,12 +377,12 @@ RENEWAL_S = 3600.0
 """How often a member creates a new run id while its log is growing.
 
 Backups of its state directory that were made before then lack the new id, so peers recognize them
-as outdated. A newer backup cannot be told apart from the member itself if the original never runs
+as outdated. A newer backup is indistinguishable from the member itself if the original never runs
 again.
 """
 COPIES_MAX = 64
 
-Said = TypeVar("Said", bound=RunCheck)
+Check = TypeVar("Check", bound=RunCheck)
 
 
 class RunHistory(Protocol):
@@ -405,7 +396,8 @@ class RunHistory(Protocol):
     def has_run(self, run: str) -> bool:
         """Return whether this member's state directory has a record of the run id ``run``."""
 
-    def refused(self, peer: str, failure: ConnectionFailure) -> None: ...
+    def refused(self, peer: str, failure: ConnectionFailure) -> None:
+        """Called when a connection to or from ``peer``, or a process claiming that id, fails."""
 
 
 class PeerStreams(Protocol):
@@ -462,7 +454,7 @@ class CloneDetector:
 
     @property
     def objection(self) -> str | None:
-        """Why another member considers this process a clone, or None.
+        """The reason why another member considers this process a clone, or None.
 
         While there is an objection, this process does not participate in the cluster.
         """
@@ -530,8 +522,7 @@ class CloneDetector:
     async def check_peer(
         self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello
     ) -> str | None:
-        """After the `Hello` messages, check that neither the peer nor this process is a clone of a
-        member.
+        """Check that neither the peer nor this process is a clone, after the `Hello` messages.
 
         Returns the peer's run id if both sides accept each other, "" if the peer's release has no
         run ids, and None if either side rejects the other.
@@ -557,34 +548,28 @@ class CloneDetector:
             has_run = not theirs.accepted or directory.has_run(theirs.accepted)
             verdict = CloneCheckResult(has_run)
             if not is_alone or directory.introduction(peer).accepted != ours.accepted:
-                verdict = CloneCheckResult(
-                    has_run, "another process is starting with the same id", passing=True
-                )
+                why = "another process is starting with the same id"
+                verdict = CloneCheckResult(has_run, why, passing=True)
             elif await self._is_connected_elsewhere(peer, theirs.run):
-                verdict = CloneCheckResult(
-                    has_run, f"the original {peer} is still connected and responding"
-                )
-            said = await _exchange(stream, reader, verdict)
-            if not said.has_run or verdict.objection:
+                why = f"the original {peer} is still connected and responding"
+                verdict = CloneCheckResult(has_run, why)
+            reply = await _exchange(stream, reader, verdict)
+            if not reply.has_run or verdict.objection:
                 # The peer is a clone, so ignore its opinion on whether this process is a clone.
                 self.mark_unreachable(peer)
-                self._report_clone(peer, theirs, verdict, said)
+                self._report_clone(peer, theirs, verdict, reply)
                 return None
             if not has_run:
                 us = directory.identity().id
-                said = CloneCheckResult(
-                    True,
-                    f"this directory was copied earlier, and {us} has since run from a "
-                    "different copy",
-                )
-            if said.passing:
+                since = f"{us} has since run from a different copy"
+                reply = CloneCheckResult(True, f"this directory was copied earlier, and {since}")
+            if reply.passing:
                 self._on_name_conflict(peer)
                 return None
-            self._record_answer(
-                peer, f"{peer} reports: {said.objection}" if said.objection else None
-            )
-            if said.objection:
+            if reply.objection:
+                self._record_answer(peer, f"{peer} reports: {reply.objection}")
                 return None
+            self._record_answer(peer, None)
             return await self._complete_handshake(stream, reader, peer, theirs.run)
 
     async def _complete_handshake(
@@ -595,8 +580,7 @@ class CloneDetector:
             if await self._wait_admission():
                 await _exchange(stream, reader, HandshakeComplete())
                 has_begun = True
-                return run
-            return None
+            return run if has_begun else None
         finally:
             if not has_begun:
                 # The handshake did not complete, so forget that the peer accepted this process. Its
@@ -605,10 +589,10 @@ class CloneDetector:
                 self.forget_verdict(peer)
 
     def _report_clone(
-        self, peer: str, theirs: RunIdMessage, verdict: CloneCheckResult, said: CloneCheckResult
+        self, peer: str, theirs: RunIdMessage, verdict: CloneCheckResult, reply: CloneCheckResult
     ) -> None:
         why = verdict.objection
-        if not said.has_run:
+        if not reply.has_run:
             why = f"its state directory is an outdated copy, made before {peer} last started"
         elif verdict.passing:
             return
@@ -666,8 +650,8 @@ class CloneDetector:
         if not self._both_support_run_ids(hello):
             return False
         theirs = await _exchange(stream, reader, self._directory.introduction(peer))
-        said = await _exchange(stream, reader, CloneCheckResult(has_run=True))
-        return not said.has_run or await self._is_connected_elsewhere(peer, theirs.run)
+        reply = await _exchange(stream, reader, CloneCheckResult(has_run=True))
+        return not reply.has_run or await self._is_connected_elsewhere(peer, theirs.run)
 
     async def answer_probe(
         self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello
@@ -680,10 +664,10 @@ class CloneDetector:
             await _exchange(stream, reader, CloneCheckResult(has_run))
 
 
-async def _exchange(stream: trio.abc.Stream, reader: FrameReader, ours: Said) -> Said:
+async def _exchange(stream: trio.abc.Stream, reader: FrameReader, ours: Check) -> Check:
     """Send one handshake message, and return the peer's message of the same type."""
     await stream.send_all(greeting_frame(ours))
-    theirs = decode_clone_check_message(await read_frame(stream, reader))
+    theirs = decode(_run_checks, await read_frame(stream, reader), "invalid Raft handshake message")
     if not isinstance(theirs, type(ours)):
         raise InvalidValue(f"expected {type(ours).__name__}, received {type(theirs).__name__}")
     return theirs

@@ -67,7 +67,7 @@ async def test_refusal_is_not_retried_under_a_steady_leader(tmp_path: Path) -> N
     async with raft_cluster(tmp_path, "b") as (made, _):
         await trio.sleep(0.5)
         with trio.fail_after(1), pytest.raises(CommandRefused, match=r"^not this one$"):
-            await made.daemons["b"].member.perform(Command("drop", ("x",), "eve"), 30)
+            await made.daemons["b"].member.router.perform(Command("drop", ("x",), "eve"), 30)
 
 
 @pytest.mark.parametrize("successor", ["current", "older", "none"])
@@ -80,7 +80,7 @@ async def test_unanswered_command_goes_only_to_a_leader_that_recognizes_retries(
         command = await issue(b)
         a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
         if successor == "current":
-            assert (await b.member.perform(command, 30)).ok
+            assert (await b.member.router.perform(command, 30)).ok
             assert b.performed + c.performed == [command]
             return
         if successor == "older":
@@ -89,7 +89,7 @@ async def test_unanswered_command_goes_only_to_a_leader_that_recognizes_retries(
         else:
             await made.shut(c)
         with pytest.raises(CommandInDoubt, match="may or may not have been applied"):
-            await b.member.perform(command, 10)
+            await b.member.router.perform(command, 10)
         assert b.performed + c.performed == []
 
 

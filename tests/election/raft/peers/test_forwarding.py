@@ -39,11 +39,11 @@ async def test_commands_reach_the_leader_from_any_member(
         assert index(await b.raft("barrier")) > 0
         assert (await b.raft("verify_leader")).lines == ("ok",)
         assert (await b.raft("leader")).lines == ('id: "a"', 'address: "a:1"')
-        reply = await b.member.perform(Command("drain", ("x",), "eve"), 5)
+        reply = await b.member.router.perform(Command("drain", ("x",), "eve"), 5)
         assert reply.sentences == ("done by a",)
         assert a.performed == [Command("drain", ("x",), "eve")]
         with pytest.raises(CommandRefused, match="not this one"):
-            await b.member.perform(Command("drop", ("x",), "eve"), 5)
+            await b.member.router.perform(Command("drop", ("x",), "eve"), 5)
 
 
 async def test_read_requests_reach_the_leader_from_any_member(
@@ -181,7 +181,7 @@ async def test_forwarded_command_is_answered_only_by_its_addressee_while_it_lead
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(0.5)
-        b, carrier = made.daemons["b"], made.daemons["b"].member._forwarding
+        b, carrier = made.daemons["b"], made.daemons["b"].member.forwarding
         a.works = 1.0
         async with trio.open_nursery() as nursery:
 
@@ -191,7 +191,7 @@ async def test_forwarded_command_is_answered_only_by_its_addressee_while_it_lead
                     carrier.receive("c", LeaderReply(ticket, refusal="forged"))
 
             nursery.start_soon(forge)
-            reply = await b.member.perform(Command("sync", (), "eve"), 5)
+            reply = await b.member.router.perform(Command("sync", (), "eve"), 5)
         assert reply.sentences == ("done by a",)
         with pytest.raises(NoLeader, match="c is no longer the leader"):
             await carrier.forward_raft_command("c", ClusterCommand("barrier", (), "eve"))
@@ -199,7 +199,7 @@ async def test_forwarded_command_is_answered_only_by_its_addressee_while_it_lead
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_shut_later, made, a)
             with pytest.raises(CommandRefused, match="may or may not have been applied"):
-                await b.member.perform(Command("sync", (), "eve"), 60)
+                await b.member.router.perform(Command("sync", (), "eve"), 60)
 
 
 async def _shut_later(made: RaftCluster, daemon: RaftDaemon) -> None:
@@ -258,7 +258,7 @@ async def test_nothing_is_forwarded_without_a_leader(autojump_clock: Clock, tmp_
         with pytest.raises(NoLeader, match="b cannot find a leader"):
             await b.raft("barrier")
         with pytest.raises(NoLeader):
-            await b.member.perform(Command("sync", (), "eve"), 5)
+            await b.member.router.perform(Command("sync", (), "eve"), 5)
         assert (await b.raft("get_configuration")).lines[1] == (
             'suffrage: VOTER id: "b" address: "b:1"'
         )
@@ -275,6 +275,6 @@ async def test_error_names_the_leader_if_there_is_no_connection_to_it(
             await trio.lowlevel.checkpoint()
         b.member.node.member._engine.leader = "a"
         with pytest.raises(NotLeader) as caught:
-            await b.member.perform(Command("sync", (), "eve"), 0)
+            await b.member.router.perform(Command("sync", (), "eve"), 0)
         assert (caught.value.leader_id, caught.value.leader_address) == ("a", "a:1")
         assert a.performed == []

@@ -174,7 +174,7 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
             daemon.monitors.set(LIST)
             daemon.member.announce_config_digest("d1")
         await trio.sleep(0.5)
-        a.member.report(report("a"))
+        a.member.source.relay(report("a"))
         await trio.sleep(0.1)
         for name in "bc":
             (got,) = made.daemons[name].reports
@@ -279,7 +279,7 @@ async def test_oversized_peer_message_is_dropped_and_logged_once(
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (_, a):
         for _ in range(2):
-            a.member._forwarding.send("b", LeaderReply(1, read=bytes(PEER_PAYLOAD_BYTES_MAX)))
+            a.member.forwarding.send("b", LeaderReply(1, read=bytes(PEER_PAYLOAD_BYTES_MAX)))
         (noted,) = [text for kind, text in a.events if kind == "notice"]
         assert noted.startswith("dropped a message of type answered to another member: 2097")
 
@@ -293,7 +293,7 @@ async def test_own_report_of_a_disconnected_member_is_marked_as_cut_off(
         for daemon in (a, b):
             daemon.monitors.set(LIST)
         for agent in ("b", "x"):
-            b.member.report(report(agent))
+            b.member.source.relay(report(agent))
         await trio.sleep(0.5)
         assert [one.agent for one in a.reports] == ["b", "x"]
         for lasts_s, cut_off in ((9.0, 0), (12.0, 1)):

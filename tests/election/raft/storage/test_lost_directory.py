@@ -105,11 +105,11 @@ async def test_leader_refuses_commands_until_it_can_recreate_its_state_directory
         shutil.rmtree(a.directory)
         a.directory.write_text("a file is in the way")
         with pytest.raises(CommandRefused, match="a restart would lose it"):
-            await a.member.perform(DRAIN, 5)
+            await a.member.router.perform(DRAIN, 5)
         assert a.severities["state-directory", str(a.directory)] == "critical"
         assert a.lease is not None
         a.directory.unlink()
-        assert (await a.member.perform(DRAIN, 5)).ok
+        assert (await a.member.router.perform(DRAIN, 5)).ok
         assert a.performed == [DRAIN]
         assert ("state-directory", str(a.directory)) not in a.rows
 
