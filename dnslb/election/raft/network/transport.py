@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import Protocol
+from typing import Literal, Protocol
 
 import trio
 
@@ -46,9 +46,8 @@ from dnslb.election.raft.network.handshake import (
     Greeting,
     HandshakeRefusal,
     Hello,
-    LocalIdentity,
     ProbeFailed,
-    RunIdMessage,
+    RunHistory,
     describe_removal,
     frame,
     greeting_frame,
@@ -87,17 +86,11 @@ Dial = Callable[[str], Awaitable[trio.abc.Stream]]
 VerifyPeer = Callable[[trio.abc.Stream, str], str | None]
 
 
-class TransportHandler(Protocol):
+class TransportHandler(RunHistory, Protocol):
     """The receiver of a `Transport`'s connection events and messages.
 
     Its methods must not block. An exception in one stops the transport.
     """
-
-    def identity(self) -> LocalIdentity: ...
-
-    def introduction(self, peer: str) -> RunIdMessage: ...
-
-    def has_run(self, run: str) -> bool: ...
 
     def connected(self, peer: str, hello: Hello, run: str) -> None:
         """Called after a handshake; ``run`` is the peer's run id, or "" if its release has none."""
@@ -105,9 +98,6 @@ class TransportHandler(Protocol):
     def disconnected(self, peer: str) -> None: ...
 
     def receive(self, peer: str, message: Message) -> None: ...
-
-    def refused(self, peer: str, failure: ConnectionFailure) -> None:
-        """Called when a connection to or from ``peer``, or a process claiming that id, fails."""
 
 
 async def dial_tcp(address: str) -> trio.SocketStream:
@@ -239,6 +229,7 @@ class Transport:
             live.end()
 
     def hang_up_all(self) -> None:
+        """Close all connections, which the peers notice at once."""
         for live in self._streams.values():
             live.end()
 
@@ -298,7 +289,7 @@ class Transport:
         return True
 
     async def _connect_and_greet(
-        self, peer: str, address: str, purpose: str
+        self, peer: str, address: str, purpose: Literal["member", "probe"]
     ) -> tuple[trio.abc.Stream, FrameReader, Hello] | ConnectionFailure:
         """Connect to ``address`` and exchange `Hello` messages with ``peer``, or return why not."""
         stream: trio.abc.Stream | None = None
@@ -309,8 +300,7 @@ class Transport:
         try:
             with trio.move_on_after(GREETING_S):
                 stream = await self._dial(address)
-                us = self._handler.identity()
-                hello = us.hello(peer, "probe" if purpose == "probe" else "member")
+                hello = self._handler.identity().hello(peer, purpose)
                 await stream.send_all(MAGIC + greeting_frame(hello))
                 greeting = await _read_greeting(stream, reader)
                 if isinstance(greeting, HandshakeRefusal):
@@ -330,34 +320,7 @@ class Transport:
                 kept = True
                 return stream, reader, greeting
         except BROKEN_STREAM as e:
-            step, why = "", _describe_connection_error(e)
-            if stream and not isinstance(stream, trio.SSLStream):
-                step = enable_local_tls_step(peer)
-            elif stream is None and isinstance(e, trio.BrokenResourceError):
-                step = enable_peer_tls_step(peer, address)
-                why = "it closed the connection during the TLS handshake"
-            failure = ConnectionFailure(
-                f"{where} cannot be reached ({why}).",
-                spoken=False,
-                step=step,
-                kind="tls" if step else "other",
-                reason=why,
-            )
-            error = e if isinstance(e, ssl.SSLError) else e.__cause__
-            if isinstance(error, ssl.SSLError) and (stream or not is_hang_up(error)):
-                why = _describe_connection_error(e)
-                is_plain = error.reason == "WRONG_VERSION_NUMBER"
-                step = (
-                    enable_peer_tls_step(peer, address)
-                    if is_plain
-                    else check_certificates_step(peer)
-                )
-                failure = ConnectionFailure(
-                    f"the TLS connection to {where} failed ({why}).",
-                    step=step,
-                    kind="tls",
-                    reason=why,
-                )
+            failure = _broken_connection(e, peer, address, stream)
         except ValueError as e:
             failure = ConnectionFailure(
                 f"{where} does not speak dnslb's Raft protocol ({e})",
@@ -446,8 +409,8 @@ class Transport:
                 sentence = f"{event}, which {describe_removal(us, hello.id)}."
                 failure = replace(failure, sentence=sentence)
             self._handler.refused(hello.id, failure)
-            said = HandshakeRefusal(refusal[:SENTENCE_LENGTH_MAX], removed)
-            await stream.send_all(greeting_frame(said))
+            reply = HandshakeRefusal(refusal[:SENTENCE_LENGTH_MAX], removed)
+            await stream.send_all(greeting_frame(reply))
             return None
         await stream.send_all(greeting_frame(us.hello(hello.id)))
         return hello
@@ -512,13 +475,34 @@ class Transport:
         except BROKEN_STREAM:
             return
         except InvalidValue as e:
-            self._handler.refused(
-                peer, ConnectionFailure(f"{peer} violated the Raft protocol: {e}")
-            )
+            failure = ConnectionFailure(f"{peer} violated the Raft protocol: {e}")
+            self._handler.refused(peer, failure)
 
 
 async def _read_greeting(stream: trio.abc.Stream, reader: FrameReader) -> Greeting:
     return greeting_from_bytes(await read_frame(stream, reader))
+
+
+def _broken_connection(
+    cause: Exception, peer: str, address: str, stream: trio.abc.Stream | None
+) -> ConnectionFailure:
+    """Explain why a connection broke before the greeting; ``stream`` is None if dialling failed."""
+    where, step, why = f"{peer} at {address}", "", _describe_connection_error(cause)
+    error = cause if isinstance(cause, ssl.SSLError) else cause.__cause__
+    if isinstance(error, ssl.SSLError) and (stream or not is_hang_up(error)):
+        is_plain = error.reason == "WRONG_VERSION_NUMBER"
+        step = enable_peer_tls_step(peer, address) if is_plain else check_certificates_step(peer)
+        sentence = f"the TLS connection to {where} failed ({why})."
+        return ConnectionFailure(sentence, step=step, kind="tls", reason=why)
+    if stream and not isinstance(stream, trio.SSLStream):
+        step = enable_local_tls_step(peer)
+    elif stream is None and isinstance(cause, trio.BrokenResourceError):
+        step = enable_peer_tls_step(peer, address)
+        why = "it closed the connection during the TLS handshake"
+    sentence = f"{where} cannot be reached ({why})."
+    return ConnectionFailure(
+        sentence, spoken=False, step=step, kind="tls" if step else "other", reason=why
+    )
 
 
 def _describe_connection_error(error: BaseException) -> str:

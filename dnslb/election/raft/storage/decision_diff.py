@@ -158,17 +158,13 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
     """
     new = record.guard
     past_s = _anchor_age_s(old, new)
+    flaps = _changes(old.flaps, new.flaps, partial(_is_same_flaps, past_s))
     step = DecisionStep(
         since_wall,
         past_s,
         new.episodes,
         held=_changes(old.held, new.held, partial(_is_same_hold, past_s)),
-        flaps={
-            member: one and (encode_flaps(one).count, one.returned_age_s, one.changed_age_s)
-            for member, one in _changes(
-                old.flaps, new.flaps, partial(_is_same_flaps, past_s)
-            ).items()
-        },
+        flaps={member: _to_row(one) for member, one in flaps.items()},
         lost=_changes(old.lost, new.lost, partial(_is_older, past_s)),
         owned=dict(record.owned),
         places=_order_zone_locations(encode_places(record.places, record.naming)),
@@ -246,6 +242,12 @@ def _is_older(by_s: float, before_s: float | None, after_s: float | None) -> boo
     if before_s is None or after_s is None:
         return before_s is after_s
     return -AGE_S_OFF_MAX <= before_s + by_s - after_s <= AGE_S_OFF_MAX
+
+
+def _to_row(flaps: Flaps | None) -> tuple[int, float | None, float] | None:
+    if flaps is None:
+        return None
+    return encode_flaps(flaps).count, flaps.returned_age_s, flaps.changed_age_s
 
 
 def _is_same_hold(past_s: float, old: HeldWithdrawals, new: HeldWithdrawals) -> bool:
