@@ -233,13 +233,14 @@ def become(request: bytes, files: list[int]) -> None:
 
 def steady() -> None:
     """Keep a leader through up to four seconds without contact, which a busy machine can cause."""
-    from dnslb.election.raft import status
     from dnslb.election.raft.consensus import lease
+    from dnslb.election.raft.status import local_alerts
 
     lease.PROFILES["wan"] = lease.RaftTimings(
         election_s_min=4.0, election_s_max=6.0, heartbeat_s=0.25, lease_s=4.0
     )
-    status.LEADERLESS_S *= 3  # Elections take three times as long as with the real profile.
+    # Elections take three times as long as with the real profile.
+    local_alerts.LEADERLESS_S *= 3
 
 
 def unhurried() -> None:

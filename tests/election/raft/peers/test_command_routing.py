@@ -36,13 +36,13 @@ async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_pa
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(0.5)
         b = made.daemons["b"].member
-        ask, delays_s = b._forwarding.forward_query, [3.0]
+        ask, delays_s = b.forwarding.forward_query, [3.0]
 
         async def stall_once(leader: str, path: str, parameters: dict[str, str]) -> bytes:
             await trio.sleep(delays_s.pop() if delays_s else 0.0)
             return await ask(leader, path, parameters)
 
-        b._forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
+        b.forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
         began = a.clock.now().boot
         stamp = await b.router.stamp(7.0, 60)
         trips_s = a.clock.now().boot - began - 3.0
@@ -59,7 +59,7 @@ async def test_command_waits_out_a_transfer_and_runs_once(tmp_path: Path) -> Non
             nursery.start_soon(a.member.elector.hand_over, "b")
             await trio.sleep(0.1)
             for daemon in made.daemons.values():
-                nursery.start_soon(daemon.member.perform, command, 30)
+                nursery.start_soon(daemon.member.router.perform, command, 30)
         assert [len(made.daemons[name].performed) for name in "abc"] == [0, 3, 0]
 
 
@@ -99,7 +99,7 @@ async def test_command_without_a_leader_fails_at_its_timeout(tmp_path: Path) -> 
         await trio.sleep(3)
         b, began = made.daemons["b"].member, trio.current_time()
         with pytest.raises(NoLeader, match="nothing was changed"):
-            await b.perform(Command("sync", (), "eve"), 20)
+            await b.router.perform(Command("sync", (), "eve"), 20)
         assert 20 <= trio.current_time() - began < 22
         assert await b.router.stamp(0.0, 1) is None
 

@@ -225,7 +225,7 @@ async def test_request_to_a_stalled_leader_fails_soon_after_a_new_leader_is_elec
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read)
             with pytest.raises(CommandRefused, match="may or may not have been applied"):
-                await b.perform(Command("sync", (), "eve"), 60)
+                await b.router.perform(Command("sync", (), "eve"), 60)
         assert ended[0] <= 1
         assert trio.current_time() - began < 5
         assert len(a.performed) == 1
@@ -241,12 +241,12 @@ async def test_concurrent_forwarded_commands_are_limited(
         a.works = 1.0
         async with trio.open_nursery() as nursery:
             for _ in range(2):
-                nursery.start_soon(b.perform, Command("sync", (), "eve"), 5)
+                nursery.start_soon(b.router.perform, Command("sync", (), "eve"), 5)
             await trio.sleep(0.5)
             with pytest.raises(CommandRefused, match="2 commands are already in progress"):
-                await b.perform(Command("sync", (), "eve"), 5)
+                await b.router.perform(Command("sync", (), "eve"), 5)
         assert len(a.performed) == 2
-        assert (await b.perform(Command("sync", (), "eve"), 5)).sentences == ("done by a",)
+        assert (await b.router.perform(Command("sync", (), "eve"), 5)).sentences == ("done by a",)
 
 
 async def test_nothing_is_forwarded_without_a_leader(autojump_clock: Clock, tmp_path: Path) -> None:
