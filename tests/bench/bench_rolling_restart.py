@@ -134,7 +134,7 @@ class Watch:
         self._resolver = Resolver(daemon.port)
 
     def count(self, site: Site) -> int:
-        """How many addresses its name has."""
+        """Return the number of addresses that its name has."""
         return len(self._resolver.addresses(site))
 
     def is_complete(self) -> bool:
@@ -168,7 +168,7 @@ class Watch:
         return found
 
     def keep_log(self) -> None:
-        """What the daemon logged of the endpoints that flapped."""
+        """Keep the daemon's log lines about the endpoints that flapped."""
         flapped = re.compile("|".join(rf"{re.escape(a)}\b" for a in +self.flaps) or "(?!)")
         with (self.daemon.directory / "log").open(errors="replace") as log:
             self.story = [line for line in log if "agents agree" in line and flapped.search(line)]

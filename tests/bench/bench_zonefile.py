@@ -72,7 +72,7 @@ class Judged:
 
 
 async def judge(directory: Path, zones: list[str]) -> None:
-    """What the check of all ``zones`` after a start costs, beside one `named-checkzone` each."""
+    """Measure the startup check of all ``zones``, compared with one `named-checkzone` each."""
     (directory / "broken.example.zone").write_text(HEAD + "shop A 192.0.2.300\n")
     provider, judged = ZoneFileProvider(directory), Judged(["broken.example", *zones])
     for zone in judged.zones():

@@ -61,7 +61,7 @@ class Driven:
         return self
 
     async def answer(self) -> None:
-        """Carry out the reads and writes that the controller has asked for."""
+        """Execute the reads and writes that the controller has requested."""
         world = self.world
         while world.reads_held or world.waiting:
             if world.reads_held:

@@ -266,7 +266,7 @@ class Buildah:
         tarball.unlink()
 
     def build(self) -> None:
-        """Where packages come from, and by which certificates, is this machine's affair."""
+        """Build the image with this machine's package sources and certificates."""
         volumes = [
             f"--volume={p}:{p}:ro" for p in ("/etc/ssl/certs", "/etc/pip.conf") if Path(p).exists()
         ]

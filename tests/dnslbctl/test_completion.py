@@ -55,7 +55,7 @@ def shown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Get]:
 
 
 def complete(daemon: Daemon, line: str, where: Path | None = None) -> list[str]:
-    """What bash offers at the end of this line; ``where``: the directory that it is in."""
+    """Return bash's completions at the end of this line, in the directory ``where``."""
     code = f"""
         {script("dnslbctl", "bash", has_wildcards=True)}
         COMP_LINE={shlex.quote(line)}; COMP_POINT={len(line)}

@@ -18,7 +18,7 @@ from dnslb.net.clock import FakeClock
 
 
 class Leases(list[Lease | None]):
-    """What the elector published, in order."""
+    """The leases that the elector published, in order."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -142,7 +142,7 @@ def _signed(message: bytes, request_tsig: bytes) -> bytes:
 
 
 class NameServer:
-    """Answers queries from ``zones``, which returns the records of a zone that it serves.
+    """Serves queries from ``zones``, which returns the records of a zone that it serves.
 
     It assembles responses itself, because dnspython would take a fifth of the whole run's time.
     """

@@ -439,7 +439,7 @@ def test_a_journal_of_the_first_format_is_read_whole() -> None:
 
 
 def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None:
-    """Without it, no change of DNS could go out."""
+    """Without the state file, no DNS change could be written."""
     free = [100]
 
     def statvfs(path) -> SimpleNamespace:

@@ -1,4 +1,4 @@
-"""Three clocks in one value, jumps of the wall clock, stalls of the loop."""
+"""The three clocks in a timestamp, wall clock jumps, and event loop stalls."""
 
 from __future__ import annotations
 
@@ -87,8 +87,11 @@ async def test_next_tick_is_always_in_the_future(autojump_clock: MockClock) -> N
 
 
 async def watched(*waits: tuple[float, float, float]) -> list[float]:
-    """What is told when the loop begins to wait at an instant of the machine's clock, for at most
-    so long, and goes on at another instant."""
+    """Return the stalls that are reported for one wait of the event loop.
+
+    The wait starts at one instant of the machine's clock, has a timeout, and ends at another
+    instant.
+    """
     stalls: list[float] = []
     reading = 0.0
     watch = StallDetector(stalls.append, limit_s=0.1, period_s=60, read_s=lambda: reading)

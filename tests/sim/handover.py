@@ -172,8 +172,12 @@ class Member:
 
 @dataclass
 class World:
-    """``behaviour``: (member, provider, "read" or "write") to the outcome of a call made now.
-    ``old``: members of a release without hand-over. ``is_watched``: like BIND, not a service."""
+    """A simulated cluster.
+
+    ``behaviour`` maps (member, provider, "read" or "write") to the outcome of a call made now.
+    ``old`` are members of a release without hand-over. With ``is_watched``, the provider is like
+    BIND rather than a hosted service.
+    """
 
     behaviour: object = lambda member, provider, kind: OK
     providers: tuple = ("",)

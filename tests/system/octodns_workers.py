@@ -16,7 +16,7 @@ from tests.system import daemons
 
 
 class Forked:
-    """What a `process.Worker` needs of a `trio.Process`."""
+    """The part of `trio.Process` that a worker needs."""
 
     def __init__(self) -> None:
         pipes = [os.pipe() for _ in range(3)]

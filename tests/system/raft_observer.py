@@ -3,9 +3,6 @@
 The checks do not depend on timing. Every response contains a healthy endpoint; an endpoint that has
 been published since it became healthy stays published; the marker never decreases; and each term
 has one writer.
-
-Law, for every single answer: an endpoint that lives is in it; whoever was in it since it lives
-does not leave it; the marker never goes back, and one term has one writer.
 """
 
 from __future__ import annotations

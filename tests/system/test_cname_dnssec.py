@@ -1,4 +1,4 @@
-"""A validating resolver never gets an empty or bogus answer while dnslb switches a signed CNAME.
+"""A validating resolver never gets an empty or bogus response while dnslb switches a CNAME.
 
 Everything runs in a private network namespace. Unbound is also the daemon's system resolver, with
 which it looks up the targets. Run with ``-s`` to see the number of queries.

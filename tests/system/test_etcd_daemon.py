@@ -217,7 +217,7 @@ def test_daemon_starts_while_etcd_is_unreachable(
 
 
 def test_simulated_go_reports_match_the_documented_format() -> None:
-    """What the other tests write in the place of Go's healthd (`health-protocol.md`)."""
+    """The other tests write these reports in place of Go's healthd (`health-protocol.md`)."""
     assert stored({"10.0.0.1:80": True}, at=1_700_000_000.9) == (
         '{"Status":[{"DidChange":false,"Healthy":true,"IP":"10.0.0.1","Message":"success",'
         '"Port":80}],"Time":1700000000}'

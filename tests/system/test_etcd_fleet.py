@@ -27,7 +27,7 @@ from tests.system.ports import free_port
 
 
 class StoringHealthd(GoHealthd):
-    """With etcd behind it, by the v2 API, as Go's has it."""
+    """A healthd double that stores reports in etcd by the v2 API, as Go's does."""
 
     def __init__(self, files: TlsFiles, server: Etcd) -> None:
         super().__init__(files, [])

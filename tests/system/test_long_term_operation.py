@@ -178,7 +178,7 @@ def replace_an_address(installation: Installation, watcher: Watcher) -> None:
 
 
 def remake_a_zone(installation: Installation, watcher: Watcher) -> None:
-    """From its first file, without its journal. The other zones are written as ever."""
+    """Recreate a zone from its initial file, without its journal. Other zones are not affected."""
     zone, server = ZONES[3], installation.named
     watcher.excused = zone
     installation.reconfigure_named({f'zone "{zone}"': f'zone "not-{zone}"'})

@@ -25,7 +25,7 @@ GUARD = '[guard]\nmax-withdraw-total = "100%"\n'
 
 
 class Use(NamedTuple):
-    """What one member uses."""
+    """One member's resource use."""
 
     memory_bytes: int
     disk_bytes: int

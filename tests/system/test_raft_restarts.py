@@ -27,7 +27,7 @@ def drain(cluster: Cluster, name: str, reason: str) -> None:
 
 
 def reason(cluster: Cluster, name: str) -> str | None:
-    """Why the endpoint is drained, as this member knows; raises `Failed`."""
+    """Return the reason for the endpoint's drain, as this member knows it. Raises `Failed`."""
     for one in cluster.client(name).get("/endpoints").value:
         if one["address"] == DRAINED and one["override"] is not None:
             return str(one["override"]["reason"])

@@ -269,7 +269,9 @@ async def test_records_that_predate_the_lease_are_verified_at_low_rate(
 async def test_records_that_predate_the_lease_are_not_queried_at_primary(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
-    """But what is written afterwards is, and of several addresses nobody knows which was read."""
+    """Later writes are verified there, and with several addresses it is unknown which one
+    was read.
+    """
     primary, other = NS1._replace(has_key=True), NS3._replace(has_key=True)
     for servers, asked in (
         ((primary,), {}),

@@ -33,10 +33,12 @@ from tests.bench.side_by_side.watch import Watch
 from tests.system.ports import free_port
 
 SITES_EACH, SITE_SIZE, SITE_DEATHS = 2, 11, 5
-"""Sites for each kind of death, their addresses, and how many of these die in a round. That is less
-than half: with more, dnslb asks a person, and gdnsd answers all."""
+"""The sites per kind of failure, their addresses, and how many of those fail in a round.
+
+That is less than half: with more, dnslb waits for approval, and gdnsd returns all addresses.
+"""
 PAUSE_S = (2.0, 3.0)
-"""Between two deaths of one site: single failures, not an outage."""
+"""The time between two failures in one site, so that they do not count as an outage."""
 OUTAGE_S, RETURNS_S = 4.0, 1.0
 READY_S_MAX, RETURN_S_MAX, RESTART_S = 90.0, 30.0, 2.5
 SETTLE_S, REST_S = 1.0, 4.0
@@ -58,8 +60,7 @@ class Failed(Exception):
 
 
 class Round:
-    """One run of all programs, from their first start to their end. In each site all deaths are of
-    one kind."""
+    """One run of all programs from start to stop. All failures in a site are of one kind."""
 
     def __init__(
         self, stack: ExitStack, kinds: Sequence[str], network: OwnNetwork | None, seed: int
@@ -133,14 +134,14 @@ class Round:
         watch.new_counts()
 
     def _rest(self, programs: Sequence[Program]) -> list[float]:
-        """Processor seconds of each while nothing happens and nobody asks."""
+        """Measure each program's CPU time while there are no changes and no queries."""
         time.sleep(SETTLE_S)
         before = [program.cpu_s for program in programs]
         time.sleep(REST_S)
         return [program.cpu_s - b for program, b in zip(programs, before, strict=True)]
 
     def _let_die(self, watch: Watch) -> None:
-        """Mortal endpoints die, one of a site after the other. Then all return but the first."""
+        """Fail a site's endpoints one after the other, then restore all but the first."""
         script: list[tuple[float, Callable[[], None]]] = []
         for site, mortals in enumerate(self.mortals):
             at = self.random.uniform(0, PAUSE_S[0])
@@ -173,7 +174,7 @@ class Round:
     def _restart(
         self, watch: Watch, programs: Sequence[Program], figures: Sequence[Figures]
     ) -> None:
-        """Of one program after the other, while some endpoints are dead."""
+        """Restart each program in turn, while some endpoints are down."""
         seconds = 0.0
         # The largest come last: they still use the processor when the next one has its turn.
         for program in reversed(programs):
@@ -196,13 +197,13 @@ class Round:
 
 
 def machine_busy_s() -> float:
-    """Processor time that all processes of the machine have used."""
+    """Return the CPU time that all processes of the machine have used."""
     fields = [int(field) for field in Path("/proc/stat").read_text().split("\n")[0].split()[1:9]]
     return (sum(fields) - fields[3] - fields[4]) / os.sysconf("SC_CLK_TCK")
 
 
 def own_s() -> float:
-    """Processor time of this process and of its children that have ended."""
+    """Return the CPU time of this process and of its finished children."""
     uses = resource.getrusage(resource.RUSAGE_SELF), resource.getrusage(resource.RUSAGE_CHILDREN)
     return sum(use.ru_utime + use.ru_stime for use in uses)
 

@@ -50,7 +50,7 @@ class Endpoint:
         self._server.tell("open")
 
     def die(self) -> float:
-        """When it began, by the monotonic clock."""
+        """Make the change, and return the monotonic time at which it began."""
         at = time.monotonic()
         if self.kind == KILLED:
             self._server.kill()
@@ -63,7 +63,7 @@ class Endpoint:
         return at
 
     def recover(self) -> float:
-        """When it began, by the monotonic clock."""
+        """Make the change, and return the monotonic time at which it began."""
         at = time.monotonic()
         if self.kind == SILENT:
             self._speak()

@@ -14,11 +14,11 @@ from tests.bench.side_by_side.observer import Counts
 
 @dataclass(slots=True)
 class Figures:
-    """Of one program at one interval, over all rounds. Times are in seconds.
+    """The results of one program at one interval, over all rounds. Times are in seconds.
 
-    ``deaths``: of each kind. ``counts`` are those while endpoints die and return. ``restart``: for
-    how long a restart left queries without an answer, healthy addresses missing, and dead ones in
-    the answers.
+    ``deaths`` has the failures of each kind. ``counts`` covers the time in which endpoints fail and
+    recover. ``restart`` is how long a restart caused unanswered queries, missing healthy addresses,
+    and failed addresses in responses.
     """
 
     left_s: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
@@ -65,8 +65,10 @@ def spread(taken: Sequence[float]) -> dict[str, float]:
 
 
 def rows(programs: Mapping[str, Mapping[str, Any]]) -> Iterator[list[str]]:
-    """A table of `Figures.to_json` by title: the head, then a row for each figure. Ratios are to
-    the first program."""
+    """Return a table of `Figures.to_json` by title: the header, then one line for each figure.
+
+    Ratios are relative to the first program.
+    """
     yield ["", *programs]
     found = list(programs.values())
     for kind in (KILLED, CLOSED, SILENT):
@@ -107,7 +109,7 @@ def _times(taken: Sequence[Mapping[str, float]]) -> list[str]:
 
 
 def _ratios(values: Sequence[float | None], texts: Sequence[str]) -> list[str]:
-    """Each text, behind how many times the first value its own one is."""
+    """Prefix each text with the ratio of its value to the first value."""
     base = values[0]
     cells = []
     for value, text in zip(values, texts, strict=True):

@@ -30,7 +30,7 @@ _HEAD = f"$TTL {TTL_S}\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1
 
 
 class Missing(Exception):
-    """Says which program was not found, and the Debian package that has it."""
+    """A program was not found. The message names its Debian package."""
 
 
 def find(program: str, package: str) -> str:
@@ -54,7 +54,7 @@ class Site:
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """What a program has to do: check the web servers at ``port`` every ``interval_s`` seconds."""
+    """A program's job: to check the web servers at ``port`` every ``interval_s`` seconds."""
 
     sites: Sequence[Site]
     port: int
@@ -62,7 +62,7 @@ class Task:
 
 
 class Program:
-    """Processes that together answer the name. `start` and `stop` them; a restart keeps files."""
+    """The processes that together serve the name. A restart keeps their files."""
 
     title: str
     interval_s_min = 1
@@ -77,11 +77,11 @@ class Program:
 
     @classmethod
     def version(cls) -> str:
-        """Raises `Missing` where the program is not installed."""
+        """Return the version. Raises `Missing` if the program is not installed."""
         raise AssertionError("each program says it")
 
     def commands(self) -> list[list[str]]:
-        """One for each process, in the order in which they start."""
+        """Return the command line of each process, in starting order."""
         raise AssertionError("each program says it")
 
     def start(self) -> None:
@@ -99,7 +99,7 @@ class Program:
                 )
 
     def stop(self) -> None:
-        """As a service is stopped, the last process first."""
+        """Stop the processes in reverse order, as a service manager would."""
         for process in reversed(self._processes):
             process.terminate()
             try:
@@ -120,12 +120,12 @@ class Program:
 
     @property
     def log(self) -> str:
-        """The end of it."""
+        """Return the end of the log."""
         return (self.directory / "log").read_text(errors="replace")[-3000:]
 
     @property
     def pids(self) -> list[int]:
-        """In the order of `commands`."""
+        """Return the process IDs, in the order of `commands`."""
         return [process.pid for process in self._processes]
 
     @property
@@ -139,7 +139,7 @@ class Program:
 
 
 def cpu_s(pid: int) -> float:
-    """Processor time of a process, with that of its threads that have ended."""
+    """Return a process's CPU time, including that of its finished threads."""
     # As clock_getcpuclockid(3) makes it. /proc/PID/stat counts only in steps of 10 ms.
     return time.clock_gettime(~pid << 3 | 2)
 
@@ -151,7 +151,7 @@ def _first_version(*command: str) -> str:
 
 
 class Bare(Program):
-    """`bare_checker.py`: what no program can be better than."""
+    """`bare_checker.py`, the baseline that no program can beat."""
 
     title = "bare checker"
 
@@ -190,7 +190,7 @@ class Dnslb(Program):
         ]
 
     def _write_configurations(self) -> list[Path]:
-        """One for each instance."""
+        """Write a configuration for each instance."""
         election = f'election = "singleton"\nstate-dir = "{self.directory}/state"\n'
         return [self._write_configuration("dnslb", election)]
 
@@ -295,7 +295,9 @@ class PowerDns(Program):
 
     @staticmethod
     def _modules() -> Path:
-        """Where its modules are: beside the program, also where a package was only unpacked."""
+        """Return the module directory, relative to the program so that an unpacked package works
+        too.
+        """
         program = Path(find("pdns_server", "pdns-server")).resolve()
         for module in program.parents[1].glob("lib/**/libbindbackend.so"):
             return module.parent

@@ -52,7 +52,9 @@ def read(raft_dir: Path, one: str = "a") -> StoredMember:
 
 @pytest.fixture
 def raft_dir(tmp_path: Path) -> Path:
-    """With the directory of ``a``, of three: up to 5 committed, 6 and 7 logged."""
+    """A Raft directory of ``a``, one of three members: entries to 5 are committed, 6 and
+    7 logged.
+    """
     (tmp_path / "raft" / "a").mkdir(parents=True)
     store = SqliteStore(tmp_path / "raft" / "a")
     journal = RaftLog(store)

@@ -137,7 +137,7 @@ class Live:
         )
 
     def withdrawn(self) -> int:
-        """How many addresses left DNS within the window of the guard."""
+        """Return how many addresses were withdrawn within the guard's window."""
         since = time.time() - WINDOW_S
         return sum(
             len({*change["before"]} - {*change["after"]})

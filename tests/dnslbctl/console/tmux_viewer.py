@@ -1,4 +1,4 @@
-"""A console that somebody looks at, in a small terminal and in a large one.
+"""Runs the console in a small and a large tmux terminal, and checks what they show.
 
 ``python tests/dnslbctl/console/screenshots.py --incidents DIRECTORY`` saves its screens.
 """

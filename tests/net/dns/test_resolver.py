@@ -123,7 +123,7 @@ async def test_servfail_does_not_fall_through_to_another_search_candidate(
 
 
 async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) -> None:
-    """As Consul does; others refuse EDNS (RFC 6891, 7)."""
+    """Consul supports EDNS, and other servers refuse it (RFC 6891, 7)."""
     some = Scripted(web=f"{A} {B} {C4}")
     refuses = False
 

@@ -34,8 +34,7 @@ SECRET = "c2VjcmV0-very-secret"
 
 
 def connect(*where: Path | None) -> object:
-    """To load the package of Kubernetes takes as long as a dozen of these tests: only the process
-    that runs them does it."""
+    """Import the Kubernetes package late, since that takes as long as a dozen of these tests."""
     from dnslb.net.kubernetes.connection import ApiServerConnection
 
     return ApiServerConnection(*where)

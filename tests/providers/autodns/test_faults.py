@@ -209,7 +209,7 @@ async def test_ambiguous_write_has_unknown_outcome_and_converges_on_retry(
 
 
 async def test_stalled_write_times_out_within_write_s_max(stage: Stage) -> None:
-    """What ``write_s_max`` promises."""
+    """This is the limit that ``write_s_max`` promises."""
     prepared = await stage.provider.prepare(await stage.plan(WANTED), TOKEN)
     stage.api.fail(delay_s=3600.0, status=200, method="PATCH")
     began = trio.current_time()

@@ -59,7 +59,7 @@ class Peer:
 
     @property
     def updates(self) -> int:
-        """How many messages that came were updates."""
+        """Return how many of the received messages were updates."""
         return sum(message[2] >> 3 & 15 == dns.opcode.UPDATE for message in self.seen)
 
     async def _serve(self, stream: Stream) -> None:

@@ -274,7 +274,7 @@ async def test_clock_skew_is_a_temporary_error_that_suggests_ntp(
 
 
 async def test_clock_jump_after_prepare_fails_only_later_requests(named: StartNamed) -> None:
-    """What was signed before counts; what comes afterwards does not."""
+    """A request that was signed before the jump is accepted; later ones are not."""
     server = named(NamedZone(ZONE, WWW_RECORD))
     clock = ShiftedClock()
     async with provider_on(server, takes=TOKEN, clock=clock) as provider:

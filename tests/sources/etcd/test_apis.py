@@ -254,8 +254,11 @@ async def test_after_a_message_that_is_too_large_every_key_has_to_be_read(
 
 
 class Locked:
-    """A v3 store that takes only ``token``, and refuses others with ``sentence`` as old gateways
-    do. Without a token it asks for no login."""
+    """A v3 store that accepts only ``token``, and refuses others with ``sentence`` as old gateways
+    do.
+
+    Without a token, it requires no login.
+    """
 
     def __init__(self, sentence: str) -> None:
         self.http = Scripted(self)

@@ -42,7 +42,7 @@ from tests.reasons import texts
 
 REFUSED = CheckResult(False, decode_reason("connection refused"))
 PHASES = (0.001, 0.3, 0.6, 0.999)
-"""Of an interval: when something happens."""
+"""The points within an interval at which an event happens."""
 Answered = tuple[CheckResult, float] | None
 Answer = Callable[[Monitor, float], Answered]
 
@@ -68,8 +68,11 @@ def monitor_list(*monitors: Monitor) -> MonitorList:
 
 
 class World:
-    """Runs a schedule through time. ``answer``: a check's result and how long it takes; None: it
-    never answers. ``connects``: whether the endpoints take connections meanwhile."""
+    """Runs a schedule in simulated time.
+
+    ``answer`` gives a check's result and duration, or None if it never responds. ``connects`` is
+    whether the endpoints accept connections meanwhile.
+    """
 
     def __init__(
         self,
@@ -162,7 +165,7 @@ def test_checks_keep_their_interval_and_are_evenly_spread() -> None:
 
 
 def moments_of(world: World, after: float) -> Counter[float]:
-    """How many checks begin at each instant of the second that follows."""
+    """Return how many checks start at each instant of the next second."""
     world.run_until(after + 1.0)
     every = (at for starts in world.starts.values() for at in starts)
     return Counter(round(at, 2) for at in every if after <= at < after + 1.0)
@@ -441,7 +444,7 @@ def test_no_https_check_begins_while_answers_wait_to_be_verified() -> None:
 
 
 def test_a_failed_https_check_is_repeated_before_others() -> None:
-    """Where there is no time for all, a dead endpoint does not wait for a whole round."""
+    """If there is no time for all checks, a failed endpoint does not wait for a whole round."""
     monitors = [Monitor("https", f"192.0.2.{n}", 443) for n in range(1, 101)]
     dead = monitors[50]
     world = World(monitor_list(*monitors), lambda m, at: (REFUSED if m is dead else SUCCESS, 0.01))
@@ -643,7 +646,7 @@ def test_check_discarded_by_stall_does_not_change_vote() -> None:
 
 
 def test_rule_3_2_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
-    """A packet that was lost meanwhile is sent again after a second."""
+    """Rule 3.2: a packet that was lost during the stall is retransmitted after a second."""
     world = World(monitor_list(tcp(1, timeout_s=0.5)), silent)
     world.run_until(0.1)
     world.schedule.record_stall(0.1, 0.1)
@@ -752,7 +755,7 @@ def test_refused_connection_triggers_rechecks_of_same_address() -> None:
 
 @pytest.mark.parametrize("hint", ["the end of a held connection", "another agent"])
 def test_rule_4_11_recheck_hint_does_not_count_as_failure(hint: str) -> None:
-    """Two checks have to fail all the same."""
+    """Rule 4.11: two checks must still fail."""
     monitor = tcp(1, interval_s=100.0)
     world = World(
         monitor_list(monitor), lambda m, at: (REFUSED if 5.0 <= at < 5.01 else SUCCESS, 0.001)
@@ -789,7 +792,7 @@ def test_brief_interruption_causes_no_down_vote(break_s: float) -> None:
 
 
 def dying_world(answers: Answer, *, fall: int = 2) -> World:
-    """One endpoint answers in 10 ms for 10.5 s; then come ``answers``."""
+    """Return a world whose endpoint responds in 10 ms for 10.5 s, and then with ``answers``."""
     return World(
         monitor_list(tcp(1, fall=fall)),
         lambda m, at: (SUCCESS, 0.01) if at < 10.5 else answers(m, at),
@@ -910,8 +913,9 @@ def test_every_check_that_began_is_ended_or_cancelled(seed: int) -> None:
 
 
 def back_after(death_s: float, protocol: str = "tcp", **options: float) -> tuple[float, int]:
-    """How long after its return a server that refused connections is known to live, and how many
-    checks it refused."""
+    """Return the time to detect the recovery of a refusing server, and the checks that it
+    refused.
+    """
     path = "/check" if protocol == "exec" else ""
     monitor = Monitor(protocol, "192.0.2.1", 80, path, **options)  # type: ignore[arg-type]
     dead = range(100, 100 + round(death_s))
@@ -957,7 +961,7 @@ def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> Non
 
 
 def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
-    """Each check that began before its return fails."""
+    """Each check that started before the recovery fails."""
     waits = []
     for tenth in range(20):
         for interval_s in (1.0, 10.0):

@@ -156,7 +156,7 @@ def test_statuses_of_what_we_do_not_monitor_are_counted_and_dropped() -> None:
 
 
 def test_legacy_status_is_never_matched_to_rich_only_monitor() -> None:
-    """READY has the ip:port of OTHER, but an old agent never asked for its path."""
+    """READY has the ip:port of OTHER, but an old agent never requested its path."""
     monitors = wire(OTHER, READY)
     assert legacy(monitors, status(OTHER, False)).votes == bytes([DOWN, UNKNOWN])
     both = legacy(monitors, status(OTHER, True), status(READY, True))
