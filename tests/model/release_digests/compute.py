@@ -86,7 +86,7 @@ def provider_digests(release: str) -> dict[str, str]:
 
 def change_ids(release: str) -> dict[str, str]:
     rrset, rrset_key, change, plan = (
-        find(name, "model.records", "model.rrset", "model.plan")
+        find(name, "model.dns.records", "model.records", "model.rrset", "model.plan")
         for name in ("RRset", "RRsetKey", "Change", "Plan")
     )
     zone, key = "example.org", rrset_key("www.example.org", "A")
@@ -97,21 +97,22 @@ def change_ids(release: str) -> dict[str, str]:
     )
     change_id = find(
         "change_id",
+        "decide.status.change_history",
         "decide.change_status_tracker",
         "decide.people.history",
         "decide.history",
         "decide.ledger",
     )
+    guard_modules = "decide.guard.withdrawal_guard", "decide.withdrawal_guard", "decide.guard"
+    apply_modules = "cli.zones.plan_apply", "cli.plan_apply", "cli.apply"
     ids = {
         "plan": plan(zone, changes, 1).id,
         "change": change_id(zone, changes[0]),
-        "held change": find("held_id", "decide.withdrawal_guard", "decide.guard")(
-            "guard", zone, key, two, 3
-        ),
+        "held change": find("held_id", *guard_modules)("guard", zone, key, two, 3),
     }
     if release >= "0.2.0":
-        net_change = find("NetChange", "cli.plan_apply", "cli.apply")(zone, *key, two, one, 30)
-        ids["apply"] = find("plan_id", "cli.plan_apply", "cli.apply")([net_change])
+        net_change = find("NetChange", *apply_modules)(zone, *key, two, one, 30)
+        ids["apply"] = find("plan_id", *apply_modules)([net_change])
     return ids
 
 
