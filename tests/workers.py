@@ -23,8 +23,13 @@ import pytest
 WAITING = ("tests/system/", "tests/deploy/", "tests/dnslbctl/console/")
 """Tests that wait for processes more than they compute."""
 LONGEST = (
+    "tests/system/test_cname_dnssec",
+    "tests/system/test_command_order",
     "tests/system/test_raft_",
+    "tests/system/test_releases",
     "tests/dnslbctl/console/test_incidents",
+    "tests/deploy/test_container",
+    "tests/deploy/test_debian",
     "tests/deploy/test_systemd",
     "tests/generated/",
     "tests/sim/",

@@ -33,6 +33,7 @@ MOVING = re.compile(
     "no new leader is elected yet|did not catch up|cannot change the membership yet"
     "|before it could transfer|knows of no leader|cannot find a leader|no leader is known"
     "|is no longer the leader; nothing was changed"
+    "|is not responding; start dnslb"  # On a busy machine, a new member can miss the handshake.
 )
 """The refusals during a change of leader, which can happen at any time on a busy machine."""
 

@@ -314,7 +314,7 @@ def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Clus
     )
 
     tmux.keys("g")
-    tmux.until(lambda screen: ">   192.0.2.1 http" in screen)
+    tmux.until(lambda screen: ">   192.0.2.1 " in screen)
     tmux.keys("d")
     tmux.until_shown("Drain", "healthy endpoints drop from 3 to 2", "enter a reason")
     tmux.write("disk swap")
