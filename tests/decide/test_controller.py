@@ -216,7 +216,7 @@ def test_change_of_the_healthy_set_increments_its_counter_once() -> None:
     assert world.status.counters["living_changes"] == before + 1
 
 
-def test_report_passes_only_through_modules_listed_in_the_architecture_doc() -> None:
+def test_report_passes_only_through_stages_listed_in_the_architecture_doc() -> None:
     """Who wants to understand a decision reads these files, and no others."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
@@ -235,6 +235,7 @@ def test_report_passes_only_through_modules_listed_in_the_architecture_doc() -> 
     assert world.dns(WWW) == (A,)
     page = (ROOT / "docs/internals/architecture.md").read_text()
     way = page.partition("## From a report to DNS")[2].partition("\n## ")[0]
-    passed = {path.name for path in map(Path, entered) if path.parent == ROOT / "dnslb/decide"}
-    assert "plan.py" in passed
-    assert passed <= set(re.findall(r"\w+\.py", way))
+    decide = ROOT / "dnslb/decide"
+    files = [path.relative_to(decide) for path in map(Path, entered) if decide in path.parents]
+    assert Path("changes/holds.py") in files
+    assert {path.parts[0] for path in files} <= set(re.findall(r"decide/([\w.]+)", way))

@@ -1,0 +1,95 @@
+"""Every file, class and module that the manual or a docstring names exists."""
+
+from __future__ import annotations
+
+import builtins
+import re
+from collections import defaultdict
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from tests.tidy import ROOT
+
+DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
+SOURCES = sorted(path for top in ("dnslb", "dnslbctl") for path in (ROOT / top).rglob("*.py"))
+PYTHON_FILES = [*SOURCES, *(ROOT / "tests").rglob("*.py"), *(ROOT / "docs").rglob("*.py")]
+STAGES = "|".join(p.name for p in (ROOT / "dnslb").iterdir() if p.is_dir() and p.name[0] != "_")
+CODE = re.compile(r"`([^`\n]+)`")
+PATH = re.compile(rf"[\w/]*\w\.py|(?:dnslb|dnslbctl|{STAGES})(?:/\w+)+")
+CLASS = re.compile(r"(?P<name>(?:[A-Z][a-z0-9]+)+)(?:\.(?P<member>\w+))?")
+MODULE = re.compile(r"dnslb(?:ctl)?(?:\.\w+)+")
+FOREIGN = {
+    *("Expires", "Healthy", "Port", "Time"),  # the Go programs' JSON
+    *("ListHostedZones", "ListResourceRecordSets", "ChangeResourceRecordSets"),  # Route 53
+    *("ListHealthChecks", "GetHostedZone", "Weight"),
+    *("DataTable", "Host", "Ready", "ReadWritePaths", "YamlProvider"),
+}
+"""Names that look like classes, but belong to other software."""
+
+
+@cache
+def path_endings() -> set[str]:
+    """Return each ending of the paths of Python files and directories."""
+    files = [path.relative_to(ROOT) for path in PYTHON_FILES]
+    paths = {one.parts for file in files for one in (file, *file.parents)}
+    return {"/".join(parts[start:]) for parts in paths for start in range(len(parts))}
+
+
+@cache
+def classes() -> dict[str, str]:
+    """Return the source text of the source's classes and type aliases, by name."""
+    found = defaultdict(str)
+    for path in SOURCES:
+        for match in re.finditer(
+            r"(?m)^(?:class )?([A-Z]\w+)[(: ].*\n(?:[ )\]].*\n|\n)*", path.read_text()
+        ):
+            found[match[1]] += match[0]
+    return found
+
+
+def class_exists(name: str, member: str | None) -> bool:
+    if name not in classes():
+        return hasattr(builtins, name)
+    return member is None or bool(re.search(rf"(def |self\.|\n    ){member}\b", classes()[name]))
+
+
+def module_exists(dotted: str) -> bool:
+    """Return whether ``dotted`` is a module, or a name that a module defines or imports."""
+    parts = dotted.split(".")
+    for end in range(len(parts), 0, -1):
+        base = ROOT.joinpath(*parts[:end])
+        for file in (base.with_suffix(".py"), base / "__init__.py"):
+            if file.exists():
+                text = file.read_text()
+                return all(re.search(rf"\b{name}\b", text) for name in parts[end:])
+    return False
+
+
+def missing_from_page(text: str) -> list[str]:
+    words = CODE.findall(text)
+    missing = [word for word in words if PATH.fullmatch(word) and word not in path_endings()]
+    named = filter(None, map(CLASS.fullmatch, words))
+    missing += [one[0] for one in named if not class_exists(one["name"], one["member"])]
+    return [word for word in missing if word not in FOREIGN]
+
+
+@pytest.mark.parametrize("page", DOCUMENTS, ids=lambda page: page.relative_to(ROOT).as_posix())
+def test_files_and_classes_that_a_page_names_exist(page: Path):
+    assert missing_from_page(page.read_text()) == []
+
+
+def test_missing_file_class_and_method_are_found():
+    text = "`decide/gone.py`, `decide/gone`, `GoneClass`, `Controller.gone`, `Controller.deadline`"
+    assert missing_from_page(text) == CODE.findall(text)[:-1]
+
+
+def test_modules_that_the_source_names_exist():
+    missing = {
+        f"{path.relative_to(ROOT)}: {word}"
+        for path in SOURCES
+        for word in re.findall(r"(?<!`)`([^`\n]+)`(?!`)", path.read_text())
+        if MODULE.fullmatch(word) and not module_exists(word)
+    }
+    assert missing == set()
