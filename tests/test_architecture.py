@@ -163,7 +163,7 @@ def test_every_contract_can_fail() -> None:
     assert {contract for contract, _, _ in BREACHES} == set(CONTRACTS)
 
 
-# ----------------------------------------------------------------------- what the graph can say
+# ----------------------------------------------------------------------------- the import graph
 
 
 @pytest.fixture(scope="module")

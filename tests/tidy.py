@@ -25,7 +25,7 @@ _HALVES = (("TO", "DO"), ("FIX", "ME"), ("X", "XX"), ("HA", "CK"))
 POSTPONED = re.compile("|".join(rf"\b{a}{b}\b" for a, b in _HALVES))
 _HEAD = re.compile(r"^ *(class|(?:async )?def|@)\b", re.MULTILINE)
 NOT_WRITTEN = "NotImplemented" + "Error"
-# Roots below which people and build machines keep checkouts; no installed system has them.
+# Roots below which developers and build machines keep checkouts; no installed system has them.
 BUILD_PATH = re.compile(r"/(?<![\w.~-]/)(?:home|root|work|workspace|Users|github)/[\w.]")
 VAGUE_NAME = re.compile(r"manager|utils?(?![a-z])|helpers?(?![a-z])|common(?![a-z])")
 

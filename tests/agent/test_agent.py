@@ -122,7 +122,7 @@ async def test_a_changed_list_changes_what_is_checked_and_the_order_of_posts(
     upstream.announce(TWO, ONE)
     await trio.sleep(6)
     assert stage.source.lists[-1].monitors == (TWO, ONE)
-    # What is known goes out in the new order at once, before anything was checked anew.
+    # Known results are sent in the new order at once, before any new check.
     assert upstream.said == ["UD", "DU"]
 
 

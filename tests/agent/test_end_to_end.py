@@ -138,7 +138,7 @@ async def test_agent_results_reach_receiver(stage: Stage, nursery: trio.Nursery)
             assert report.reasons[1].kind == "refused"
             returned = await Endpoint.open(dying.port)
             await stage.wait_votes(UP, UP, DOWN)
-            # A monitor that leaves takes nobody else's state with it.
+            # Removing a monitor does not affect the state of the others.
             watched.set(MonitorList((monitors[1], monitors[0]), (0, 1)))
             seen = len(stage.reports)
             await stage.wait_votes(UP, UP)

@@ -212,7 +212,7 @@ async def test_the_number_of_addresses_is_bounded(
     many = [f"10.2.0.{i}" for i in range(ADDRESSES_MAX + 3)]
     replicas = Replicas(*many)
     stage = await start(fans=[replicas.fan])
-    # Another order of the same answer moves nobody.
+    # The same addresses in another order change nothing.
     replicas.resolver.addresses = tuple(reversed(many))
     await trio.sleep(5 * RESOLVE_S)
     assert list(replicas.opened) == many[:ADDRESSES_MAX]

@@ -181,7 +181,7 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
     await authorities.aclose()
 
 
-# ---------------------------------------------------------------------------- what the answer says
+# ------------------------------------------------------------------------------- response handling
 
 
 @pytest.mark.parametrize(

@@ -66,7 +66,7 @@ def test_time_of_day_is_parsed_and_validated() -> None:
     assert to_second_of_day("03:12") == 3 * 3600 + 12 * 60
     assert to_second_of_day("23:59:59.5") == 86399.5
     for text in ("3:12", "24:00", "03", "03:1", "03:12:", "aa:bb", "03:12.5"):
-        with pytest.raises(ValueError):  # noqa: PT011  # the sentence is the caller's
+        with pytest.raises(ValueError):  # noqa: PT011  # the caller words the message
             to_second_of_day(text)
 
 

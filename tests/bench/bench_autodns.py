@@ -143,7 +143,7 @@ class Bench:
 
     async def until(self, condition: object) -> None:
         assert callable(condition)
-        while not condition():  # noqa: ASYNC110 - the stand-in tells nobody
+        while not condition():  # noqa: ASYNC110 - the double has no event
             await trio.sleep(1.0)
 
 

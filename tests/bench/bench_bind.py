@@ -226,7 +226,7 @@ async def drift_scan(server: Named) -> None:
 
         ours = [await with_turns(scan) for _ in range(TURNS)]
         theirs = [await with_turns(by_dnspython) for _ in range(3)]
-        # Collecting what lives since the start takes most of the longest turn.
+        # Collecting the objects from startup takes most of the longest iteration.
         gc.collect()
         gc.freeze()
         frozen = [await with_turns(scan) for _ in range(TURNS)]
@@ -322,7 +322,7 @@ async def decisions(server: Named, floor: float) -> None:
         for _ in range(ROUNDS):
             await trio.sleep(0.02)
             vote = DOWN if vote == UP else UP
-            # The third agent always says up: the second "down" decides, or the first "up".
+            # The third agent always votes up: the second "down" decides, or the first "up".
             decides, other = ("a2", "a1") if vote == DOWN else ("a1", "a2")
             if vote == DOWN:
                 await say(other, vote)

@@ -85,7 +85,7 @@ async def measure(directory: Path, records: int) -> list[float]:
         for _ in range(FLIPS):
             await trio.sleep(0.01)
             vote = DOWN if vote == UP else UP
-            # The third agent always says up: the second "down" decides, or the first "up".
+            # The third agent always votes up: the second "down" decides, or the first "up".
             decides, other = ("a2", "a1") if vote == DOWN else ("a1", "a2")
             if vote == DOWN:
                 await say(other, vote)

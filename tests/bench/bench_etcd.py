@@ -98,7 +98,7 @@ async def decisions(directory: Path, url: str, api: str, count: int) -> list[flo
         up = True
         for _ in range(FLIPS if count < 1000 else FLIPS // 10):
             up = not up
-            # The third agent always says up: the second "down" decides, or the first "up".
+            # The third agent always votes up: the second "down" decides, or the first "up".
             decides, other = ("a1", "a2") if up else ("a2", "a1")
             if not up:
                 await make(other, value(up))()

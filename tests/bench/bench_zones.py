@@ -153,7 +153,7 @@ def measure(zones: int) -> dict[str, list[list[float]]]:
     world, lbs = bench.world, bench.world.settings.loadbalancers
     changed = balancer(lbs[0].name, "none://10.9.9.9:80", lbs[0].endpoints[1])
     world.settings = replace(world.settings, loadbalancers=(changed, *lbs[1:]))
-    assert world.settings.monitors  # The daemon makes the list before it tells the controller.
+    assert world.settings.monitors  # The daemon builds the list before it notifies the controller.
     found["a reload"] = bench.run(SettingsChanged(world.settings))
     gc.unfreeze()
     return found

@@ -95,7 +95,7 @@ class CnameSuite:
         causes = {ZONE: "is the apex", API: "has A records", NEW: "has TXT records"}
         if self.proxies_apex:
             del causes[ZONE]
-            with pytest.raises(PlanRefused, match="apex"):  # This plan does not ask for the proxy.
+            with pytest.raises(PlanRefused, match="apex"):  # This plan does not request the proxy.
                 await carry_out(
                     provider, plan_for(reading, {RRsetKey(ZONE, "CNAME"): cname(FIRST, ZONE)})
                 )

@@ -158,7 +158,7 @@ class StateStoreSuite:
         bench.pass_time(100.0)
         async with bench.open() as (store, published):
             assert await published.wait_state(state) == pytest.approx(100.0, abs=5.0)
-            # What a person says makes the guard's memory no younger.
+            # An operator's command does not reset the age of the guard's state.
             both = await store.propose((PAUSE,))
         bench.pass_time(100.0)
         async with bench.open() as (_, published):

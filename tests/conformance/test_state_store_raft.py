@@ -52,7 +52,7 @@ class RaftBench:
     async def lead(self) -> None:
         assert self.street is not None
         while (leader := await self.street.wait_lease()) is not self.daemon:
-            with contextlib.suppress(NoLeader):  # who asks again
+            with contextlib.suppress(NoLeader):  # the caller retries
                 await leader.member.elector.hand_over(NAME)
 
     async def start(self, published: Published) -> None:

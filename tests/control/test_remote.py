@@ -128,11 +128,11 @@ async def test_remote_watchers_cannot_exhaust_local_watch_slots(tmp_path: Path) 
             streams.append(await house.connect())
             await streams[-1].send_all(WATCH)
             assert b" 200 " in bytes(await streams[-1].receive_some(64))
-        # One more of the same address is turned away,
+        # One more from the same address is rejected,
         async with await house.connect() as late:
             await late.send_all(WATCH)
             assert b" 503 " in bytes(await late.receive_some(64))
-        # and at the control socket nobody notices.
+        # and the control socket is not affected.
         async with await trio.open_unix_socket(house.path) as here:
             await here.send_all(WATCH)
             assert b" 200 " in bytes(await here.receive_some(64))

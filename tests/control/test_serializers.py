@@ -200,7 +200,7 @@ def test_votes_for_older_monitor_list_are_matched_by_monitor() -> None:
     status = picture(
         lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
     )
-    # This agent still answers a list in another order, which lacks the first monitor.
+    # This agent still reports on a list in another order, which lacks the first monitor.
     older = MonitorList(
         (Monitor.from_url("tcp://192.0.2.9:80"), Monitor.from_url("tcp://192.0.2.2:80"))
     )

@@ -39,7 +39,7 @@ class House:
         connection.
         """
         async with await trio.open_unix_socket(self.path) as stream:
-            # Refused before it was all sent: the answer is there nevertheless.
+            # Refused before it was all sent, but the response is still there.
             with contextlib.suppress(trio.BrokenResourceError):
                 await stream.send_all(data)
             return b"".join([bytes(part) async for part in stream])
@@ -141,5 +141,5 @@ async def test_a_client_that_leaves_frees_its_stream(tmp_path: Path) -> None:
                 assert b" 200 " in bytes(await stream.receive_some(64))
                 stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\0" * 8)
             with trio.fail_after(PATIENCE_S):
-                while house.server.stats.open:  # noqa: ASYNC110  # the server tells nobody
+                while house.server.stats.open:  # noqa: ASYNC110  # the server has no event
                     await trio.sleep(0.001)

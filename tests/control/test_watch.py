@@ -339,7 +339,7 @@ async def test_age_only_updates_are_sent_with_heartbeat(autojump_clock: trio.abc
         async with trio.open_nursery() as nursery:
 
             async def work() -> None:
-                while True:  # what nobody sees makes a new status ten times a second
+                while True:  # invisible changes create a new status ten times a second
                     shown.show(replace(shown.status.value, revision=shown.status.revision))
                     await trio.sleep(PACE_S)
 

@@ -115,7 +115,7 @@ async def test_reports_are_batched_while_lease_is_not_held(autojump_clock: MockC
         mailbox.put_nowait(first)
         await trio.sleep(0.01)
         mailbox.put_nowait(second)
-        mailbox.put_nowait(gained)  # from now on, whoever waits for news delays DNS
+        mailbox.put_nowait(gained)  # from now on, waiting for more events delays DNS
         await trio.sleep(0.01)
         mailbox.put_nowait(newer)
         await trio.sleep(0.01)

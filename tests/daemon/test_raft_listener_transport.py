@@ -42,7 +42,7 @@ class Member(House):
 
     async def wait_told(self, what: object) -> None:
         with trio.fail_after(PATIENCE_S):
-            while what not in self.driver.told:  # noqa: ASYNC110  # a double tells nobody
+            while what not in self.driver.told:  # noqa: ASYNC110  # the double has no event
                 await trio.sleep(0.002)
 
 
@@ -92,7 +92,7 @@ async def test_member_cannot_impersonate_another(pki: Path) -> None:
     async with running(one, liar):
         with pytest.raises(CommandRefused, match="is for member 'fra-2', not for 'fra-3'"):
             await liar.transport.probe("fra-1", one.address)
-        # Nor is anybody believed who answers at another's address.
+        # Nor is a peer trusted that responds at another member's address.
         with pytest.raises(
             CommandRefused, match=r"identity of fra-3 .* cannot be verified.*'fra-2'"
         ):

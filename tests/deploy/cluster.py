@@ -25,9 +25,9 @@ from tests.system.tcp_relay import TcpRelay
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 WORKLOADS = ("StatefulSet", "Deployment")
-# A Lease that is made anew is nobody's for its duration; 15 s is too long for a test.
+# A new Lease has no holder for its duration; 15 s is too long for a test.
 SHORT_LEASE = {"K8S_LEASE_DURATION": "5", "K8S_RENEW_DEADLINE": "4", "K8S_RETRY_PERIOD": "0.5"}
-# What a person would do again: a busy machine loses leaders, and stalls a plan.
+# Errors that an operator would retry: a busy machine loses leaders, and stalls a plan.
 AGAIN = re.compile(f"{MOVING.pattern}|after an event loop stall")
 
 

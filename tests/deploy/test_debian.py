@@ -87,7 +87,7 @@ def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
     # The name server is at another port than usual, and not one that is configured on this host.
     at = f"127.0.0.1:{solo.ground.named.port} -bind-key-file /etc/bind/dnslb.key"
     solo.run(start.replace(" -o ", f" -provider bind -bind-server {at} -o "))
-    # An address that never answered is unknown, and stays.
+    # An address that never responded is unknown, and stays.
     wait(lambda: "2 of 2 up" in solo.run("dnslbctl status"))
     solo.run(f"systemctl stop web-{B}")
     solo.wait(A)

@@ -93,7 +93,7 @@ def machine(
     source, work = tmp_path / "source", tmp_path / "cluster"
     shutil.copytree(ROOT / "docs/deploy", source / "docs/deploy")
     ground = BindGround(source, named, place=switch.place(GATEWAY))
-    # As somebody edits them.
+    # As an operator edits them.
     toml = (
         'owner-id = "tests"\nprovider = "bind"\n'
         f'bind-server = "{GATEWAY}:{ground.named.port}"\n'

@@ -236,7 +236,7 @@ def test_only_the_first_pod_bootstraps_and_only_on_install() -> None:
     maps = {"dnslb-founder": founder["data"]}
     pods = [Pod(workload(rendered()), f"dnslb-{number}") for number in range(3)]
     assert [pod.spoken(maps) for pod in pods] == [["-raft-bootstrap"], [], []]
-    # An upgrade may mend the very first start: then it must still be there.
+    # An upgrade may fix a failed first start, so it must still be there.
     assert founder["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
     for words in (("--is-upgrade",), ("--set", "raft.founderConfigMap=mine")):
         names = [o["metadata"]["name"] for o in rendered(*words) if o["kind"] == "ConfigMap"]

@@ -31,7 +31,7 @@ REFERENCE = ROOT / "docs/reference/metrics.md"
 TARGET_LABELS = frozenset({"job", "instance"})
 SUFFIX_LABELS = {"_bucket": {"le"}, "_sum": set[str](), "_count": set[str]()}
 OTHERS = frozenset({"up"})
-# There only while there is what they tell of: a cluster, a lag, a failure, nobody to ask.
+# These exist only with their subject: a cluster, a lag, a failure, no server to query.
 CONDITIONAL = frozenset({"dnslb_term"})
 
 Query = tuple[str, str]

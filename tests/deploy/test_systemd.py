@@ -19,7 +19,7 @@ UNITS = ("dnslb.service", "dnslb-agent.service")
 DROP_INS = sorted(path.name for path in (DIRECTORY / "dnslb.service.d").iterdir())
 GUIDE = DIRECTORY / "by-hand.md"
 TARGETS = ("sysinit", "basic", "shutdown", "network-online", "time-sync", "multi-user")
-# Its own /healthz is the endpoint that lives.
+# Its own /healthz serves as the healthy endpoint.
 PREPARE = """
 cd docs/deploy/systemd
 rm /etc/systemd/system/dnslb.service.d/*
@@ -171,6 +171,6 @@ def test_systemd_guide_runs_zone_files_and_an_agent_on_one_host(boot: Boot, tmp_
     host.run("sed -i '1i typo = 1' /etc/dnslb/dnslb.toml")
     assert "exit code 1" in host.run("systemctl reload dnslb || echo exit code $?")
     wait(lambda: "typo" in host.run("journalctl -u dnslb -p warning"))
-    # How the watchdog ends what hangs; the journal then says where.
+    # This is how the watchdog ends a hang; the journal then shows where.
     host.run("systemctl kill -s ABRT dnslb-agent")
     wait(lambda: "most recent call first" in host.run("journalctl -u dnslb-agent"))

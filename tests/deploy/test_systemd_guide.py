@@ -96,7 +96,7 @@ class Guided:
             script = re.sub(r"(?m)^\S*dnslb check --config \S+", "true", script)
         host = self.hosts[BESIDE.get(name, name)]
         if "dnslbctl raft" in script:
-            # Whoever is told that there is no leader at this moment does it once more.
+            # An operator would retry a command that fails because there is no leader yet.
             wait(partial(succeeds, host, script))
         else:
             host.run(script)

@@ -88,7 +88,7 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     assert host.run("readlink /opt/dnslb") == "dnslb-0.3.0\n"
     order(f"drain {B} --reason kernel")
     wait(A)
-    # The page says so of 0.1.0, which was not installed here.
+    # That part of the page is about 0.1.0, which was not installed here.
     (back_to_the_copy,) = section(NOTES, "Roll back to 0.1.0")
     said = host.run(back_to_the_copy.replace("0.1.0", "0.3.0"))
     assert B in said

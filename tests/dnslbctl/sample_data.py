@@ -130,7 +130,7 @@ OUTAGE = picture(
     )
 )
 
-# ------------------------------------------------------- sites, servers that lag, dead addresses
+# ------------------------------------------------------ sites, lagging servers, failed addresses
 
 _SITE_DRAIN = Override("", "site:fra", "drain", "power", "kim", WALL - 90_000, None)
 _FORCE = Override("", "tcp://192.0.2.7:80", "force-up", "it lies", "lee", WALL - 60, WALL + 60)

@@ -134,7 +134,7 @@ def test_leader_errors_are_printed_with_their_exit_codes(three: list[Member], tr
         assert tried.refused(*words) == (code, f"dnslbctl: {error}\n")
 
 
-# -------------------------------------------------------------------------- whoever else is there
+# ------------------------------------------------------------------- other servers at the address
 
 
 @contextmanager

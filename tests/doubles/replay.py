@@ -86,7 +86,7 @@ def write_report(report: Report, *, since_mono: float) -> str:
     urls = [monitor.url for monitor in report.monitors.monitors]
     votes: dict[str, str] = {}
     for url, vote in zip(urls, report.votes, strict=True):
-        # Monitors of one URL differ in what else they ask; a line cannot say two things of it.
+        # Monitors with one URL differ in other options; a line has only one vote per URL.
         word = VOTE_WORDS[vote]
         votes[url] = word if votes.get(url, word) == word else VOTE_WORDS[UNKNOWN]
     entry: dict[str, object] = {

@@ -73,7 +73,7 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
     await wait_for(lambda: not board.rows)
     one.record_log_entry(LogEntry(1.0, "notice", "back", {}))
     await wait_for(lambda: messages(one.past) == ["back"])
-    # What was told in the meantime still counts.
+    # The events from the meantime still count.
     status, _ = one.past.status_at(clock.now().wall)
     assert len(status.monitors) == 1
 
@@ -81,7 +81,7 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
 async def test_hung_disk_drops_records_to_bound_memory(tmp_path, nursery, monkeypatch) -> None:
     monkeypatch.setattr(recorder, "WAITING_MAX", 100)
     one = made(tmp_path / "journal", Board())
-    for number in range(250):  # nobody writes yet
+    for number in range(250):  # nothing is written yet
         one.record_log_entry(LogEntry(1.0, "notice", str(number), {}))
     nursery.start_soon(one.run)
     await wait_for(lambda: "249" in messages(one.past))

@@ -21,5 +21,5 @@ def test_the_same_reports_lead_to_the_expected_changes(directory, capsys) -> Non
     rows = json.loads(capsys.readouterr().out)
     expected = json.loads((directory / "expected.json").read_text())
     for row in (*rows, *expected):
-        del row["reason"]  # people may word it better
+        del row["reason"]  # the wording may improve
     assert rows == expected != []

@@ -116,7 +116,7 @@ async def test_each_event_loop_stall_is_reported_once(autojump_clock: MockClock)
     # A task that took too long; a wait that ended late.
     assert await watched((0.0, 1.0, 0.5), (0.75, 0.0, 0.75)) == [pytest.approx(0.25)]
     assert await watched((0.0, 1.0, 0.5), (0.5, 0.2, 0.9)) == [pytest.approx(0.2)]
-    # Each is told once.
+    # Each is reported once.
     late = (0.0, 0.1, 0.3), (0.3, 0.1, 0.4), (0.6, 0.1, 0.7)
     assert await watched(*late) == [pytest.approx(0.2), pytest.approx(0.2)]
 

@@ -406,7 +406,7 @@ def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
 @pytest.mark.parametrize(
     ("names", "instance_id", "why"),
     [
-        # A host of fra-1 is called like another instance: that makes it nobody else.
+        # A host name of fra-1 equals another instance's ID, which does not change its identity.
         (MEMBER, "fra-2", "the certificate is for member 'fra-1', not for 'fra-2'"),
         (MEMBER, "FRA-1", "the certificate is for member 'fra-1', not for 'FRA-1'"),
         (

@@ -171,7 +171,7 @@ class Chaos:
 
         self.ask(member, change, f"{member.id} changes members to {sorted(new.voters)}")
 
-    # -------------------------------------------------------------------------------- trouble
+    # --------------------------------------------------------------------------------- faults
 
     def _trouble(self) -> None:
         if self.healing:

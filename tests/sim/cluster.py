@@ -269,7 +269,7 @@ class Cluster:
             # A full disk ends a member like a lost machine does: nothing of the event gets out.
             self.crash(one, self.rng.uniform(0.05, 2))
             return
-        # By peer: pysyncobj asks for votes in the order of a set, which no seed repeats.
+        # By peer: pysyncobj requests votes in the order of a set, which no seed repeats.
         for peer, message in sorted(effects.messages, key=lambda sent: sent[0]):
             self._send(one, peer, to_bytes(message))
         self.oracle.event(self, node, member, effects)

@@ -136,7 +136,7 @@ class Oracle:
         """Check the majority by the votes that were cast, not by the candidate's count."""
         entries = [one for one in member.configuration.members if one.suffrage == "voter"]
         durable = node.store.newest
-        if durable.hard_state.voted == node.id:  # who is alone asks nobody
+        if durable.hard_state.voted == node.id:  # a single voter needs no votes
             self.votes.setdefault((node.id, durable.incarnation, durable.hard_state.term), node.id)
         votes = (self.votes.get((one.id, one.incarnation, member.term)) for one in entries)
         given = sum(vote == node.id for vote in votes)

@@ -150,7 +150,7 @@ def _server(loaded: tuple[str, ...]) -> socket.socket:
         server = subprocess.Popen(
             command, cwd=ROOT, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()]
         )
-    server.returncode = 0  # Nobody waits for it.
+    server.returncode = 0  # It is never waited for.
     return ours
 
 
@@ -205,7 +205,7 @@ def tell_ends(news: dict[int, socket.socket]) -> None:
             try:
                 told.send(array.array("i", [os.waitstatus_to_exitcode(status)]).tobytes())
             except BrokenPipeError:
-                continue  # The test is over, and asks no more.
+                continue  # The test is over, and sends no more requests.
 
 
 def become(request: bytes, files: list[int]) -> None:

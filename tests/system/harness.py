@@ -120,7 +120,7 @@ class Stage:
         options = "\n".join(f"{key} = {json.dumps(value)}" for key, value in self.options.items())
         publisher = self.publisher
         if "verify-servers" not in publisher + self.more:
-            # The default is to ask the system's resolver for the zone's name servers.
+            # The default is to query the system's resolver for the zone's name servers.
             publisher += 'verify-servers = "off"\n'
         self.config.write_text(
             f'election = "singleton"\ninstance-identifier = "t1"\n{publisher}'

@@ -65,7 +65,7 @@ class Siege:
 
     def _run(self) -> None:
         held: list[socket.socket] = []
-        # Once all are there they take turns, and leave the members some of the processor.
+        # Once all are connected they take turns, which leaves the members some CPU.
         while not self._over.wait(0.5 if len(held) >= self._many else 0.02):
             if len(held) >= self._many:
                 held.pop(0).close()

@@ -29,7 +29,7 @@ from tests.system.ports import HOST, free_port
 
 PROFILE = Path("/etc/apparmor.d/usr.sbin.named")
 HEAD = "$TTL 60\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
-# The key under test may do what the documentation says; the other one stands for everybody else.
+# The key under test has the documented permissions; the other one represents other writers.
 KEY = TsigKey("dnslb-key", "hmac-sha256", b"a secret of thirty-two characters")
 ADMIN = TsigKey("admin-key", "hmac-sha512", b"another secret, for all the others")
 POLICY = """update-policy {

@@ -20,7 +20,7 @@ import pytest
 
 _PROGRAMS = ("ip", "nsenter", "unshare")
 _HOLD = ("unshare", "--net", "sh", "-c", "ip link set lo up && echo && exec cat")
-# What a rule drops nobody is told of, and it knows the sender, which a blackhole route does not.
+# A rule drops without an error, and can match the sender, which a blackhole route cannot.
 _CUT_PRIORITY = 100
 
 

@@ -114,7 +114,7 @@ class Observer:
     def _watch(self) -> None:
         while not self._over.wait(PAUSE_S):
             for question in self._questions:
-                # Lives do not change between a question and what is made of its answer.
+                # Endpoints do not change between a query and the check of its response.
                 with self._lock:
                     try:
                         self._judge(self._ask(question))

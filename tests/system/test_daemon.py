@@ -177,7 +177,7 @@ def test_explicit_port_in_use_is_listed_as_a_conflicting_setting(
     """This also holds for the default port."""
     stage.configure()
     with contextlib.ExitStack() as stack:
-        with contextlib.suppress(OSError):  # somebody else may have it
+        with contextlib.suppress(OSError):  # another process may have it
             stack.enter_context(socket.create_server(("127.0.0.1", 8080)))
         done = daemons.run("-cfg", str(stage.config), "-port", "8080")
     assert done.returncode == 1

@@ -38,7 +38,7 @@ async def test_one_member_may_fail_but_no_reports_are_accepted_without_quorum(
         told = len(b.reports)
         used = next(member for member in members[1:] if member.url == b.source._http.url)
         other = next(member for member in members[1:] if member is not used)
-        # The endpoint in use lives on, and would be silent for ever.
+        # The endpoint in use keeps running, and would never report anything.
         await trio.to_thread.run_sync(other.stop)
         await b.wait_row("etcd")
         assert len(b.reports) == told

@@ -139,7 +139,7 @@ def play(fleet: Fleet) -> None:
     stage.wait_answer("1")
     stage.endpoints[1].up()
     stage.wait_answer("1", "2")
-    # A Go healthagent that reports straight to the daemon overtakes what it said by etcd.
+    # A Go healthagent's direct report to the daemon supersedes its report through etcd.
     straight = GoHealthagent("waw", f"https://127.0.0.1:{fleet.port}/", fleet.certificate("waw"))
     straight.post(False, True)
     stage.wait(lambda: fleet.votes(0)["waw"] == "down")

@@ -45,7 +45,7 @@ async def test_watch_resumes_after_a_dropped_connection(
         await b.wait_votes("ams", "up up")
         await proxy.set("refuse")
         await b.wait(lambda: "etcd" in b.rows)
-        # What was read of the list says nothing any more.
+        # The list that was read is no longer valid.
         with pytest.raises(SourceError, match="etcd cannot be reached"):
             await b.source.prepare(b.monitors.value)
         store.report("ams", {A: True, B: False})
@@ -53,7 +53,7 @@ async def test_watch_resumes_after_a_dropped_connection(
         await b.wait_votes("ams", "up down")
         missed = b.last("ams")
         assert missed is not None
-        # Nobody saw it arrive, so its own time alone says how old it is.
+        # Its arrival was not observed, so only its own timestamp gives its age.
         assert missed.stored
         store.report("ams", {A: False, B: False})
         await b.wait_votes("ams", "down down")

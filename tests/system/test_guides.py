@@ -312,7 +312,7 @@ def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path)
     (conf,) = blocks(BIND, "")
     policy = re.search(r"update-policy \{.*?\};\n", conf, re.DOTALL)
     assert policy is not None
-    # Whatever else changes the zone in these tests is somebody else.
+    # Any other change to the zone in these tests is external.
     options = policy[0].replace("{", '{ grant "admin-key." zonesub ANY;', 1)
     ground = BindGround(tmp_path, named, options)
     foreign = ground.foreign()

@@ -216,7 +216,7 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Sit
     choosy.shutdown()
     choosy.server_close()
     given = parsed(done)
-    # The other one shows the same page to everybody.
+    # The other one returns the same page for every host.
     assert "; 192.0.2.2 served the same page" in " ".join(done.stdout.replace("# ", "").split())
     assert given["octodns-class"] == "octodns_hetzner.HetznerProvider"
     assert given["octodns"] == {"token": "env:HETZNER_TOKEN", "backend": "hcloud"}
@@ -268,7 +268,7 @@ def test_init_needs_provider_settings_for_unrecognized_name_servers(
     )
     assert "use --provider exec" in done.stderr
     assert done.returncode == 1
-    # With what the sentence says.
+    # Follow the message's advice.
     key = f"-bind-key-file={away.directory}/dnslb.key"
     done = here.init("www.example.org", "-provider=bind", f"-bind-server={away.place.address}", key)
     assert parsed(done).get("bind-server") == away.place.address, done

@@ -137,7 +137,7 @@ def migration(tmp_path: Path, etcd: StartEtcd) -> Iterator[Migration]:
 
 def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: Migration) -> None:
     m = migration
-    # The Go program published both, and one more that has died since.
+    # The Go program published both, and one more that has failed since.
     m.autodns.set_values(f"www.{ZONE}", A, B, STALE)
     foreign, version = m.autodns.foreign(), m.autodns.version()
     convert, check = commands("2. Convert the file")

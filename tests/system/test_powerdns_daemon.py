@@ -39,7 +39,7 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(stage: Stage, pdn
     assert stage.stop() == 0
     stage.start()
     wait_values(1, 2)
-    # The name server itself was asked.
+    # The name server itself was queried.
     stage.wait(lambda: "event=published" in stage.log)
     stage.endpoints[1].down()
     wait_values(1)

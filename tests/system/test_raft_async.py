@@ -64,7 +64,7 @@ def what_comes_to_nothing(typed: Typed) -> None:
     for _ in range(2):
         assert "m9 at localhost:1 cannot be reached" in typed.refused("m2", "await", token)
     assert typed.done("m1", "forget", token) == "ok\n"
-    # What is dangerous is asked for first, waited for or not.
+    # A dangerous command needs confirmation, with or without --async.
     assert "requires --yes" in typed.refused("m1", "--async", "remove_server", "m3", "0")
 
 

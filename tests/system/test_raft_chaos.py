@@ -24,8 +24,8 @@ from tests.system.raft_observer import Observer
 
 WWW = f"www.{ZONE}"
 ENDPOINTS = 4
-# No cooldown, or after a few deaths nobody would return while we watch. Only a refused connection
-# is a death: a machine under load is none.
+# No cooldown, or after a few failures no address would return during the test. Only a refused
+# connection is a failure, so that machine load does not count as one.
 LB = "up-after = 0\ninterval = 0.2\ntimeout = 5"
 STEP_S_MAX = 0.4
 AWAY_S_MAX = 1.5
@@ -87,7 +87,7 @@ def theatre(
     ground = BindGround(tmp_path, named)
     proxy = HoldingProxy(ground.named.address)
     toml = ground.toml.replace(f":{ground.named.port}", f":{proxy.port}")
-    # Nothing is asked of a leader but to be right, so leaders may change as often as they do.
+    # A leader only has to be correct, so leaders may change any number of times.
     cluster = make_cluster(publisher=toml, endpoints=ENDPOINTS, lb=LB, profile="wan")
     made = Theatre(cluster, ground, proxy)
     yield made

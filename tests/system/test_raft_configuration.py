@@ -51,7 +51,7 @@ def test_endpoint_missing_only_from_the_leader_config_is_not_withdrawn(
     cluster.endpoints[1].up()
     scene.wait_values("192.0.2.1", "192.0.2.2", "192.0.2.3")
     assert [one["id"] for one in held(cluster, "m2")] == [change["id"]]
-    # Every member says it, whoever is asked.
+    # Every member reports it.
     cluster.wait(lambda: "held-configuration" in cluster.ctl("m3", "status").stdout)
     roll(scene)
     assert ground.foreign() == scene.foreign
@@ -70,7 +70,7 @@ def roll(scene: Scene) -> None:
     reload(cluster, "m3")
     scene.wait_values("192.0.2.1", "192.0.2.2")
     cluster.wait(lambda: not held(cluster, "m2"))
-    # It stays made, whoever leads.
+    # It stays applied under any leader.
     hand_over(cluster, "m1")
     assert not held(cluster, "m1")
     assert scene.ground.values(WWW) == {"192.0.2.1", "192.0.2.2"}
@@ -95,7 +95,7 @@ def test_membership_change_keeps_the_reloaded_agent_list(
     reload(cluster, "m1")
     cluster.wait(lambda: agents(cluster, "m1") == {"m1", "m3"})
     cluster.raft("m1", "--yes", "remove_server", "m3", "0")
-    # An order passes the controller's queue after the news of the members.
+    # A command passes through the controller's queue after the members' events.
     assert cluster.ctl("m1", "pause", "--reason", "test").returncode == 0
     assert agents(cluster, "m1") == {"m1", "m3"}
     # Without `agents` the voters of today count.

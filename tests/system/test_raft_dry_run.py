@@ -29,7 +29,7 @@ def test_dry_run_member_does_not_participate_and_reports_that(
     cluster.wait_ready("m3")
     what_it_says(cluster)
     what_the_others_say(cluster)
-    # Alone it has nobody to leave it to, and still does nothing, for some elections long.
+    # Even with no other member running, it does nothing for several election timeouts.
     for name in ("m1", "m2"):
         cluster.stop(name, signal.SIGKILL)
     before, term = (scene.token(), ground.version()), cluster.json("m3", "status")["term"]

@@ -21,7 +21,7 @@ from tests.system.raft_harness import Cluster
 
 MakeCluster = Callable[..., Cluster]
 LB = "www.example.org"
-# Whoever asks is answered within this, or does not know.
+# A client gets a response within this time, or the outcome is unknown.
 ANSWER_S = 8.0
 
 

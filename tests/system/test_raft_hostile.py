@@ -170,7 +170,7 @@ def test_leader_flooded_with_garbage_keeps_working_with_bounded_resources(
     cluster = make_cluster(endpoints=2)
     cluster.form()
     leader = cluster.leader()
-    # With one of the two not yet seen to live, no drain of the other is let through.
+    # Until one of the two is known to be healthy, a drain of the other is refused.
     cluster.wait(lambda: cluster.status(leader)["loadbalancers"]["healthy"] == 1)
     besiege(cluster, leader)
     cluster.wait(lambda: all(cluster.status(name)["leader"] for name in cluster.seats))

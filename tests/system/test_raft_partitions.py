@@ -25,7 +25,7 @@ from tests.system.test_raft_tls import make_pki
 WWW = f"www.{ZONE}"
 MEMBERS = ("m1", "m2", "m3")
 DNS, WEB = "dns", "web"
-# Nobody waits for a return, and only a refused connection is a death.
+# There is no recovery delay, and only a refused connection is a failure.
 LB = "up-after = 0\ninterval = 0.2\ntimeout = 5"
 LEADERLESS = "raft-no-leader"
 Ways = tuple[tuple[str, str], ...]

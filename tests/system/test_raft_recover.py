@@ -129,7 +129,7 @@ def test_cluster_takes_over_from_a_single_instance_only_on_request(
     assert after.epoch == AHEAD + 1
     assert cluster.stop("m1") == 0
 
-    # And back: the single one does not take it by itself, and says what does.
+    # And back: the single instance does not take it by itself, and prints how to.
     cluster.start("m1", *single)
     cluster.wait(lambda: "dnslb fence reset" in cluster.ctl("m1", "status").stdout)
     assert token(ground) == after

@@ -139,7 +139,7 @@ def the_disk_is_full(cluster: Cluster, disk: SmallDisk) -> None:
     assert {reason(cluster, name) for name in others} <= acknowledged
     cluster.start(SMALL)
     ended(cluster)
-    # A new leader takes orders when the time of the one before it is over.
+    # A new leader accepts commands once its predecessor's lease has expired.
     cluster.wait(lambda: is_drained(cluster, others[0], "after"))
     disk.make_room()
     cluster.start(SMALL)

@@ -68,7 +68,7 @@ def die_by_kill_9(scene: Scene) -> None:
     """Another one takes the marker, and publishes what its agents saw in between."""
     cluster = scene.cluster
     leader, before = cluster.leader(), scene.token()
-    # In calm times a journal says of the last seconds before a kill only that it lacks them.
+    # When idle, a journal records only a gap for the last seconds before a kill.
     (newest, *_) = cluster.json(leader, "changes")
     led_wall = from_time(newest["applied_at"]) + 0.5
     cluster.wait(lambda: len(plan_at(cluster, leader, led_wall)["published"]) == 2)
@@ -86,7 +86,7 @@ def die_by_kill_9(scene: Scene) -> None:
     cluster.wait(lambda: cluster.json(leader, "status")["leader"] == known)
     assert cluster.json(leader, "status")["role"] == "follower"
     explain_what_an_earlier_leader_did(scene, heir, led_wall, before.term)
-    # It did not run when the endpoint died, and the other one wrote.
+    # It was not running when the endpoint failed, and the other one wrote.
     cluster.wait(lambda: took_until_dns_s(cluster.json(leader, "availability")) is not None)
     cluster.endpoints[0].up()
     scene.wait_values("192.0.2.1", "192.0.2.2")
@@ -119,7 +119,7 @@ def explain_what_an_earlier_leader_did(scene: Scene, heir: str, led_wall: float,
     votes = [vote["vote"] for one in why["endpoints"] for vote in one["votes"].values()]
     assert votes.count("up") >= 2  # those who had joined by then
     assert {*changes[-1]["after"]} & {"192.0.2.1", "192.0.2.2"}
-    # Also where nobody asks for the past.
+    # This also holds without a history query.
     cluster.wait(lambda: changes[-1]["id"] in {one["id"] for one in cluster.json(heir, "changes")})
 
 

@@ -46,7 +46,7 @@ def test_overrides_and_records_survive_an_upgrade(stage: Stage, release: str) ->
     # The drained one does not count.
     stage.wait(lambda: stage.json("status")["endpoints"]["living"] == 1)
     rows = stage.json("status")["attention"]
-    # A drain without an end is told of after a week, a pause after an hour.
+    # An indefinite drain raises an alert after a week, and a pause after an hour.
     told = {row["kind"] for row in rows if row["severity"] != "info"}
     assert told <= {"endless-drain", "paused"}
     assert "new kernel" in stage.ctl("overrides").stdout

@@ -174,7 +174,7 @@ async def test_in_flight_response_for_older_change_does_not_confirm_newer(
     stage.servers.delay_s[NS1] = 0.3
     stage.expect()
     await trio.sleep(0.1)
-    expected = stage.applied()  # the same set again, applied anew meanwhile
+    expected = stage.applied()  # the same set, applied again meanwhile
     stage.watch.expect_nowait(ZONE, expected)
     await trio.sleep(0.25)
     assert stage.told == []

@@ -208,7 +208,7 @@ async def test_resolver_failure_is_not_treated_as_empty_result(
         assert await resolve_addresses("ns1") == found
 
 
-# --------------------------------------------------- nobody knows who reads what is written
+# ---------------------------------------------------------------- no name servers are known
 
 
 class Here(DnsQueryClient):

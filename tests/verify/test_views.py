@@ -165,7 +165,7 @@ async def test_response_with_forged_signature_is_ignored(nursery: trio.Nursery) 
     assert found == QueryFailure("does not respond within 0.1 s")
 
 
-# ------------------------------------------------------------------------- what the watch tells
+# -------------------------------------------------------------------- what the verifier reports
 
 
 @pytest.mark.parametrize(("second", "other_view"), [(INNER, True), (STATIC, False)])

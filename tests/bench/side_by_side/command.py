@@ -176,7 +176,7 @@ class Round:
     ) -> None:
         """Restart each program in turn, while some endpoints are down."""
         seconds = 0.0
-        # The largest come last: they still use the processor when the next one has its turn.
+        # The largest come last, because they still use the CPU when the next one starts.
         for program in reversed(programs):
             thread = threading.Thread(target=program.restart)
             thread.start()

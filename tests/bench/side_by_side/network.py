@@ -8,7 +8,7 @@ import shutil
 import subprocess
 
 _CLONE_NEWNET = 0x40000000  # linux/sched.h
-# The rule that finds local addresses comes first by default, and a silent host has to come before.
+# The rule for local addresses comes first by default; an unreachable host's must precede it.
 _SET_UP = """\
 link set lo up
 rule add priority 100 lookup local

@@ -92,7 +92,7 @@ class Observer:
         self._dead.discard(address)
         if self._leaving.pop(address, None) is None:
             self._returning[address] = at
-        else:  # The answers have not noticed the death at all.
+        else:  # The responses never reflected the failure.
             self._living.add(address)
 
     def see(self, shown: frozenset[int] | None, at: float) -> None:

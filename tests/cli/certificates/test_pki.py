@@ -374,7 +374,7 @@ def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Captured) -> N
     assert "warning: 'pki/ca.key' holds a secret but is world-readable" in capsys.readouterr().err
 
 
-# ------------------------------------------------------------------------------- what is said
+# ----------------------------------------------------------------------------------- messages
 
 
 def test_issue_prints_the_flags_that_use_the_files(pki: Path, capsys: Captured) -> None:

@@ -89,7 +89,7 @@ def test_names_that_name_servers_would_reject_are_errors(file: Path, capsys: Cap
     told = capsys.readouterr().err
     assert 'error: lb."my_app.c.example": my_app.c.example contains an underscore' in told
     assert 'error: lb."many.c.example": many.c.example A would have 101 records' in told
-    # What stands in the file already is accepted by whoever serves it.
+    # The server already accepts what is in the file.
     addresses = "".join(f"many 60 A 198.51.100.{i}\n" for i in range(101))
     soa = "$TTL 60\n@ SOA ns host 1 60 60 60 60\n@ NS ns\nns A 192.0.2.1\nan_app A 192.0.2.1\n"
     Path("c.example.zone").write_text(soa + addresses)

@@ -226,7 +226,7 @@ def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
     assert "dnslb-accept-writes" not in tomllib.loads(render_config([site]))["octodns"]
 
 
-# --------------------------------------------------------------------------------- what it asks
+# -------------------------------------------------------------------------------------- prompts
 
 
 @pytest.fixture

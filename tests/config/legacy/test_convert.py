@@ -122,7 +122,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
     }
 
 
-# Whoever writes and how lists are written have nothing to do with each other.
+# The choice of writer is independent of how lists are written.
 ROUND_TRIPS = [
     *((who, where, "in blocks", "plain") for who in ELECTIONS for where in PROVIDERS),
     *(("singleton", "autodns", lists, "as the old reader takes it") for lists in LISTS),

@@ -205,7 +205,7 @@ def test_only_lagging_servers_have_series() -> None:
     assert found["dnslb_zone_server_lagging"] == {("example.org", "ns2 (192.0.2.53)"): 7}
     assert found["dnslb_zone_server_lag_seconds"] == {("example.org", "ns2 (192.0.2.53)"): 12}
     assert found["dnslb_zone_unverified"] == {("example.net",): 1}
-    # Whoever switched it off does not want to be told.
+    # An operator who switched it off does not want an alert.
     blind = replace(blind, is_verified=False)
     found = samples_of(text_of(replace(status, zones={blind.name: blind})))
     assert "dnslb_zone_unverified" not in found

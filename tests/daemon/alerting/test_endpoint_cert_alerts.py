@@ -42,7 +42,7 @@ def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
         "1970-01-03": "the certificate of https://192.0.2.5:443 expires on 1970-01-03",
     }
     assert board.sentences == both
-    certificates.add_report(report("a", {}, complete=False), agents)  # it has started anew
+    certificates.add_report(report("a", {}, complete=False), agents)  # it has restarted
     assert board.sentences == both
     certificates.add_report(report("a", {}), agents)
     assert list(board.sentences) == ["1970-01-02"]

@@ -69,7 +69,7 @@ def test_leader_outage_alert_replaces_local_one() -> None:
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     alerts.put("critical", "outage", "192.0.2.1", "2 withdrawn, 1 held", "approve")
     own = StatusAlert("info", "outage", "192.0.2.1", 50.0, "2 withdrawn, 1 in DNS", "endpoints")
-    # Another address may be the first that this instance saw dead.
+    # Another address may be the first that this instance saw fail.
     for seen in (own, own._replace(subject="192.0.2.7"), own._replace(since_wall=104.0)):
         (row,) = alerts.merge_into(replace(picture(), attention=(seen,))).attention
         assert (row.severity, row.sentence) == ("critical", "2 withdrawn, 1 held")

@@ -165,7 +165,7 @@ def test_escalated_warning_is_renotified_with_same_incident_id(scene: Scene) -> 
 def test_later_alert_for_another_name_is_a_new_incident(scene: Scene) -> None:
     scene.begin(DOWN)
     scene.wait(2 * PAUSE_S)
-    scene.begin(("unknown", "www"), severity="warning")  # known to be in trouble
+    scene.begin(("unknown", "www"), severity="warning")  # known to be failing
     scene.begin(("all-down", "api"))
     assert scene.wait(2 * PAUSE_S) == ["firing api: all-down"]
     first, second = (message.incident.id for message in scene.messages)

@@ -22,7 +22,7 @@ WWW = lb("www.example.org", ep("tcp://192.0.2.1:80"))
         (replace(ANSWERED, in_flight=True), False, True),
         (replace(ANSWERED, is_answered=False), False, True),
         (replace(ANSWERED, proxied=frozenset({"www.example.org"})), False, True),
-        # People still get what stood there before writes began to fail.
+        # Clients still get the records from before writes began to fail.
         (replace(ANSWERED, error="refused"), True, False),
         (replace(ANSWERED, error="refused", in_flight=True), True, False),
     ],

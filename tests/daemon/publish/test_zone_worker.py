@@ -366,7 +366,7 @@ async def test_closed_gate_prevents_sending(
         else:
             close(b)
             if b.gate.lease is not None and b.gate.lease.token.nonce == "n2":
-                # Taken before anything was prepared, the new token is simply the one in force.
+                # Taken before anything was prepared, the new token is simply the active one.
                 b.worker.apply_nowait(plan())
                 await trio.sleep(1)
                 assert len(b.provider.sent) == 1

@@ -56,7 +56,7 @@ def test_only_sockets_in_trusted_directories_are_found(tmp_path: Path) -> None:
     expected = [str(tmp_path / "a.sock"), str(tmp_path / "b.sock")]
     assert find_sockets([str(tmp_path), str(tmp_path / "none")], ME) == expected
     stranger = ME + 1
-    if ME != 0:  # what root made everybody trusts
+    if ME != 0:  # all users trust what root created
         assert find_sockets([str(tmp_path)], stranger) == []
 
 

@@ -139,7 +139,7 @@ class Hands:
             if time.monotonic() > end:
                 raise AssertionError(f"it did not come about; on the screen:\n{self.text}")
             await asyncio.sleep(pause_s)
-            # To draw the screen takes the processor from the daemons that are waited for.
+            # Drawing the screen takes CPU from the daemons that the test waits for.
             pause_s = min(1.3 * pause_s, 0.25)
         await self.settle()
 

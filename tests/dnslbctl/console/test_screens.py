@@ -156,7 +156,7 @@ def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
             await hands.until(lambda: "loading" not in hands.text)
             assert hands.text.isascii(), hands.text
             await hands.press("escape")
-        # What was said above ends after some seconds, on a slow machine before this picture.
+        # The message above expires after some seconds, on a slow machine before this screenshot.
         hands.console.clear_notifications()
         await hands.until(lambda: "select a" not in hands.text)
         await hands.press("4", "x")

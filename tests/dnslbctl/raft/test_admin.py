@@ -100,7 +100,7 @@ def test_refusal_is_logged_in_the_response_error_field(
     code, out, err = tried.raftadmin(plain.address, "remove_server", "b", "0")
     assert (code, out) == (0, "")
     assert logged(err).endswith(f'Response: error:  "{refusal}"\n')
-    # There is no response that could say so.
+    # There is no response that could report it.
     code, out, err = tried.raftadmin(plain.address, "last_contact")
     assert (code, out) == (1, "")
     assert logged(err).endswith(f"rpc error: {refusal}\n")

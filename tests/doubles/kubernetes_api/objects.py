@@ -85,7 +85,7 @@ class Objects:
     events: list[Event] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     changed: Callable[[], None] = lambda: None
-    # A server goes on from where it was; one that was set up anew counts from another number.
+    # A server continues from where it was; a reinstalled one counts from another number.
 
     def get(self, resource: Resource, namespace: str, name: str) -> Document:
         found = self.stored.get((resource.name, namespace, name))
@@ -345,7 +345,7 @@ def _raise_if_immutable(resource: Resource, name: str, old: Document, new: Docum
 
 def _raise_unless_uid(resource: Resource, name: str, uid: str | None, old: Document | None) -> None:
     actual = "" if old is None else old["metadata"]["uid"]
-    # Before the look-up of a kind that cannot be made by an update would say "not found".
+    # Checked before the lookup, which returns "not found" for a kind that no update creates.
     if uid and uid != actual:
         raise _conflict(
             resource,

@@ -105,7 +105,7 @@ class KubernetesApi:
                 with trio.CancelScope() as self._accepting:
                     serve_one = partial(self._serve_one, tls)
                     await trio.serve_listeners(serve_one, listeners, handler_nursery=nursery)
-                # Bound, but not listening, so that nobody else takes the port meanwhile.
+                # Bound, but not listening, so that no other process takes the port meanwhile.
                 with trio.socket.socket() as place:
                     place.setsockopt(SOL_SOCKET, SO_REUSEADDR, 1)
                     await place.bind((host, self.port))
@@ -360,7 +360,7 @@ class _Exchange:
         if framing in ("kept", "closed"):
             response = h11.Response(status_code=status, headers=[*headers.items()])
             return await self._emit(response)
-        # h11 writes no such answer to a client of HTTP/1.1.
+        # h11 writes no such response to an HTTP/1.1 client.
         self.is_bare = True
         headers.pop("content-length", None)
         version = "HTTP/1.0" if framing == "http/1.0" else "HTTP/1.1"

@@ -76,7 +76,7 @@ class GoHouse(House):
         return jitter.choice((0.002, 0.03)), jitter.choice((0.002, 0.03, 0.8))
 
     def _look(self, turn: int) -> None:
-        # The answer of a look and what follows happen in one turn: nothing is lost but time.
+        # A read's response and the next step happen in one turn, which only loses time.
         times = self._answers()
         self._again(turn)
         if times is not None:

@@ -194,7 +194,7 @@ async def test_forbidden_error_names_the_missing_permission(
         said = str(caught.value)
         assert f'{kube.name}:dnslb" cannot {verb} resource' in said
         assert f"dnslb's Role in namespace {kube.name} must allow {verb}" in said
-        # The Role is for one name, which nobody can be given who creates.
+        # The Role is for one name, and RBAC cannot restrict a create to a name.
         assert (f"/{NAME} -n {kube.name}" in said) == (verb == "get")
         assert (kube.directory / "dnslb.token").read_text() not in said
 

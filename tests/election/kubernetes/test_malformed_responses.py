@@ -117,7 +117,7 @@ async def test_malformed_response_raises_a_kubernetes_error(
                     await client.read(ObjectKind.LEASE, NAME)
                 with pytest.raises(KubernetesError) as caught:
                     await client.replace(made, {"leaseTransitions": 2})
-                # But for a refusal nobody knows whether it was written.
+                # Except after a refusal, it is unknown whether it was written.
                 is_refusal = raw.startswith(b"HTTP/1.1 429")
                 assert isinstance(caught.value, KubernetesOutcomeUnknown) != is_refusal
         assert await client.read(ObjectKind.LEASE, NAME) == made

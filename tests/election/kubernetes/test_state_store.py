@@ -235,7 +235,7 @@ async def test_a_second_try_at_the_same_claim_changes_no_epoch(ground: Ground) -
         assert holder.epoch == minted
 
 
-# ------------------------------------------------------------------------- answers that are lost
+# -------------------------------------------------------------------------------- lost responses
 
 
 async def test_write_with_a_lost_response_is_confirmed_by_a_read(ground: Ground) -> None:
@@ -302,7 +302,7 @@ async def test_refused_write_has_no_effect(ground: Ground, error: KubernetesTemp
         assert await holder.store.propose((PAUSE,)) == applied(PAUSE)
 
 
-# -------------------------------------------------------------------------- what people do to it
+# ---------------------------------------------------------------------------------- manual edits
 
 
 async def test_manually_added_labels_are_kept_and_do_not_block_writes(ground: Ground) -> None:
@@ -452,7 +452,7 @@ async def test_a_state_that_is_too_large_is_refused(ground: Ground) -> None:
         assert await holder.store.propose((DRAIN,)) == applied(DRAIN)
 
 
-# ----------------------------------------------------------------------- a server that is away
+# ----------------------------------------------------------------------- an unreachable server
 
 
 async def test_startup_waits_until_the_state_can_be_read(

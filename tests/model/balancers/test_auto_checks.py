@@ -72,9 +72,9 @@ def test_detection_requests_use_https_and_http_with_host_header() -> None:
             AutoCheck("https", 443),
         ),
         ([(REFUSED, "200"), (REFUSED, "200")], AutoCheck("http", 80)),
-        # https is being rolled out: nobody may count as dead for that
+        # https is being rolled out, which must not mark any server down
         ([("200", "200"), (REFUSED, "200")], AutoCheck("http", 80)),
-        # a site behind a password shows what visitors expect
+        # a site behind a password returns what clients expect
         ([("401", "401")], AutoCheck("https", 443)),
         # an API without a page at /
         ([("404", "404"), ("404", "404")], AutoCheck("https", 443, 404)),

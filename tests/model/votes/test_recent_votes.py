@@ -27,7 +27,7 @@ def test_each_minute_has_the_share_of_agents_that_voted_up() -> None:
         {"a": both, "b": one, "c": b""},
         {"a": both, "b": one, "c": none},
     )
-    # The second agent turned at the begin of its minute, so that it said both within it.
+    # The second agent changed its vote at the start of its minute, which so has both votes.
     assert recent.levels(0).together == "?" * 12 + "996"
     assert recent.levels(1).together == "?" * 12 + "973"
     assert recent.levels(1).by_agent["b"] == "?" * 12 + "950"

@@ -247,7 +247,7 @@ async def test_connect_timeout_is_not_reported_as_disconnect() -> None:
         full.bind(("127.0.0.1", 0))
         full.listen(0)
         place = full.getsockname()
-        # Linux takes one connection more than it is told, and then drops what comes.
+        # Linux accepts one connection more than the backlog, and then drops new ones.
         with socket.create_connection(place):
             client = HttpClient(connect_s_max=0.2)
             with pytest.raises(HttpFailure, match=r"no connection within 0\.2 s") as failed:

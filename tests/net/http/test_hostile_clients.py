@@ -243,7 +243,7 @@ ATTACKS = [
             b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: upgrade, close\r\nUpgrade: websocket\r\n"
             b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         ),
-        b"HTTP/1.1 200 ",  # ignoring an upgrade is an answer too
+        b"HTTP/1.1 200 ",  # ignoring an upgrade is also valid
         None,
     ),
     Attack(
@@ -288,7 +288,7 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
                 await trio.sleep_until(attack.over_at - 0.5)
                 await assert_prompt(other)
             elif attack.kind is not None:
-                await hostile.send_eof()  # a client that goes when it is told to
+                await hostile.send_eof()  # a client that disconnects on request
         await trio.testing.wait_all_tasks_blocked()
         await assert_prompt(other)
         await other.stream.aclose()

@@ -217,7 +217,7 @@ async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_pa
         with trio.move_on_after(0.1) as scope:
             await client.replace(made, {"leaseTransitions": 1})
         assert scope.cancelled_caught
-        # What it was for is decided by a look, not by the answer that nobody took.
+        # A new read decides the outcome, not the abandoned response.
         found = await client.read(ObjectKind.LEASE, NAME)
         assert found == made
         await idle(client)
@@ -280,7 +280,7 @@ def test_cleanup_runs_once_whether_registered_before_or_after_abandonment() -> N
     assert told == ["held before", "held after"]
 
 
-# -------------------------------------------------------------------------------- least rights
+# ----------------------------------------------------------------------------- least privilege
 
 
 @pytest.mark.parametrize("resource", ["leases", "configmaps"])

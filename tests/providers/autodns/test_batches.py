@@ -109,7 +109,7 @@ class Hoster:
         ]
 
     async def wait_confirmed(self) -> None:
-        while self.provider.unconfirmed_zone_count:  # noqa: ASYNC110 - the provider tells nobody
+        while self.provider.unconfirmed_zone_count:  # noqa: ASYNC110 - the provider has no event
             await trio.sleep(0.1)
 
 
@@ -349,7 +349,7 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(hoster: Hoster) ->
         scopes = [trio.CancelScope() for _ in hoster.zones]
         for zone, scope in zip(hoster.zones, scopes, strict=True):
             nursery.start_soon(write_one, zone, scope)
-        while "PATCH" not in hoster.api.methods:  # noqa: ASYNC110 - a double tells nobody
+        while "PATCH" not in hoster.api.methods:  # noqa: ASYNC110 - the double has no event
             await trio.sleep(0.1)
         for scope in scopes:
             scope.cancel()

@@ -332,7 +332,7 @@ async def test_cname_or_delegation_at_the_marker_name_is_refused(named: StartNam
             ProviderRefusal, match=r"cannot store an ownership marker in example\.net"
         ):
             await fence.take("example.net", TOKEN)
-        # A wildcard makes the answers, and stands in nobody's way.
+        # The responses come from a wildcard, which is not an obstacle.
         await fence.take("example.com", TOKEN)
         assert await fence.read("example.com") == TOKEN
 

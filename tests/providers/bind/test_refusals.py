@@ -316,7 +316,7 @@ async def test_error_rcode_is_never_treated_as_success_or_empty_result(
         provider.read(ZONE, frozenset({WWW})),
         carry_out(provider, blind_plan()),
     ]
-    if rcode != dns.rcode.REFUSED:  # which says that there is no such zone, too
+    if rcode != dns.rcode.REFUSED:  # which also reports that there is no such zone
         acts.append(provider.find_zone(WWW))
     for act in acts:
         with pytest.raises(ProviderError):

@@ -70,7 +70,7 @@ class News:
     async def several_rounds(self) -> list[str]:
         """Run several rounds, and return the notifications since the last call."""
         end = self.rounds + 5
-        while self.rounds < end:  # noqa: ASYNC110  # the provider tells nobody else
+        while self.rounds < end:  # noqa: ASYNC110  # the provider has no event
             await trio.sleep(0.01)
         told, self.told = self.told, []
         return told
@@ -109,7 +109,7 @@ async def test_external_changes_are_reported_and_own_changes_are_not(named: Star
         await change(server, lambda update: update.add("api", 60, "NS", "ns1.example.net."))
         assert ZONE in await news.several_rounds()
 
-        # An update of ours does not hide that of somebody else beside it.
+        # An update of ours does not hide a concurrent external one.
         await write(provider, a(WWW, "192.0.2.3"))
         await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.4"))
         assert ZONE in await news.several_rounds()
@@ -246,7 +246,7 @@ def test_constantly_changing_zone_is_reread_with_backoff() -> None:
     assert gaps[-1] <= PAUSE_S_MAX
 
 
-# ---------------------------------------------------------------------------- reading of answers
+# ----------------------------------------------------------------------------- parsing responses
 
 
 def answer(edit: Callable[[dns.message.Message], object], rcode: str = "NOERROR") -> bytes:

@@ -234,7 +234,7 @@ async def test_file_unreadable_by_named_raises_alert(
     file = stage.directory / f"{ZONE}.zone"
     stage.start()
     await stage.put(TEXT)
-    file.chmod(0o600)  # by somebody who edits with a strict umask
+    file.chmod(0o600)  # by an editor with a strict umask
     await stage.provider.read(ZONE, frozenset({f"www.{ZONE}"}))
     await until(lambda: bool(stage.rows()))
     assert "has no permission to read this file" in stage.rows()[ZONE][1]
@@ -258,9 +258,9 @@ def servers(serial: int | None) -> Ask:
         (UNDERSCORE, None, "warning"),
         (f"{UNDERSCORE}mail A 192.0.2.300\n", None, "critical"),
         (UNDERSCORE, servers(6), "critical"),
-        # Its server is told to accept such names.
+        # Its server is configured to accept such names.
         (UNDERSCORE, servers(7), None),
-        # No server accepts this: somebody has not raised the serial.
+        # No server accepts this, because the serial was not raised.
         (BROKEN, servers(7), "critical"),
         (GDNSD, servers(7), None),
         (GDNSD, servers(6), "critical"),

@@ -88,7 +88,7 @@ def check_step(text: str, wanted: dict[RRsetKey, RRset | None]) -> str:
         return text
     revised = revise_or_refusal(zone, plan)
     if isinstance(revised, str):
-        # Only when a line of others would lose its name or TTL, and the sentence says which.
+        # Only if an unmanaged line would lose its name or TTL; the error names that line.
         assert re.search(r"line \d+: this (\w+ )?record takes its (name|TTL)", revised)
         event("refused")
         return text

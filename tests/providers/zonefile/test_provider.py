@@ -242,7 +242,7 @@ async def test_journal_with_newer_changes_means_that_named_owns_the_file(file: P
 @pytest.mark.parametrize("text", [DUMPED, "example.org.\t\t\t\t      60 IN SOA\tns1" + TEXT[27:]])
 async def test_file_written_by_named_is_refused_if_it_has_a_journal(file: Path, text: str) -> None:
     file.write_text(text)
-    await provider_of(file).read(ZONE, NAMES)  # without a journal it was put here by a person
+    await provider_of(file).read(ZONE, NAMES)  # without a journal, an operator put it here
     put_journal(file, 7)
     with pytest.raises(
         ProviderRefusal, match=r"named rewrites this file itself.* provider = .bind"
@@ -941,7 +941,7 @@ async def test_concurrent_zone_lookups_get_independent_results(tmp_path: Path) -
 
     async with trio.open_nursery() as nursery:
         with trio.CancelScope() as first:
-            first.cancel()  # who asked for all may give up
+            first.cancel()  # the caller that requested all may give up
             await find("a.example.org")
         for name in ("a.example.org", "b.example.org", "c.example.net", "www.sub.example.org"):
             nursery.start_soon(find, name)

@@ -220,12 +220,12 @@ async def waited(api: EtcdV3, **indices: int) -> dict[str, KeyVersion | None]:
 
 async def test_watch_delivers_changes_per_key(autojump_clock: MockClock) -> None:
     begun = news(9, created=True)
-    # The watches of fra and waw begin later, which is told after the change of ams.
+    # The watches of fra and waw begin later, which is reported after the change of ams.
     stream = Stream(begun, begun, put("ams", 11), news(10, created=True), put("fra", 12))
     api = EtcdV3(as_http(stream.http), NOBODY)
     told = await waited(api, ams=9, fra=10, waw=10)
     assert told == {"ams": KeyVersion("ams", b"x", 11), "fra": KeyVersion("fra", b"x", 12)}
-    # Ends a watch at a member that has lost the others, which would be silent for ever.
+    # Ends a watch at a member that has lost its peers, which would otherwise hang forever.
     assert stream.http.headers[0]["Grpc-Metadata-hasleader"] == "true"
     # The next connection may lead to another store, whose revisions are lower.
     assert await waited(api, ams=0) == {}
@@ -238,7 +238,7 @@ async def test_change_that_may_predate_the_wait_requires_a_read(autojump_clock: 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(api.watch, URL, ("ams",))
         await trio.testing.wait_all_tasks_blocked()
-        # Nobody knows how long ago it was told.
+        # It is unknown how long ago it was reported.
         assert await api.wait(URL, "ams", 9) is None
         nursery.cancel_scope.cancel()
 

@@ -260,7 +260,7 @@ async def test_change_before_watch_starts_is_read_and_aged_by_the_gap(
     store.report(True, False)
 
     async def act() -> None:
-        await trio.sleep(2.5 * delay_s)  # the list and it were read, and nobody waits yet
+        await trio.sleep(2.5 * delay_s)  # the list and it were read, and no watch is open yet
         store.report(False, False)
 
     followed = Followed(store)

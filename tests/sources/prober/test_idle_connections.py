@@ -574,7 +574,7 @@ def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(bench: Be
     visit = bench.held.begin("a", monitor, 80)
     ours, theirs = socket.socketpair()
     bench.theirs.append(theirs)
-    assert bench.held.keep(visit, "a", ours)  # It is asked again at once.
+    assert bench.held.keep(visit, "a", ours)  # It is checked again at once.
 
 
 def test_failure_counts_only_if_no_idle_connection_was_open(bench: Bench) -> None:
@@ -632,7 +632,7 @@ def test_local_stall_does_not_close_idle_connection(bench: Bench) -> None:
     bench.held.close_blocking_connections()
     visit = bench.held.begin("a", monitor, 80)
     bench.now += 3 * PATIENCE_S
-    bench.held.close_blocking_connections()  # Nobody has had time to read its answer.
+    bench.held.close_blocking_connections()  # There has been no time to read its response.
     bench.held.end(visit, True)
     bench.now += PATIENCE_S
     bench.held.close_blocking_connections()

@@ -39,7 +39,7 @@ def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:
         ("+?+", "u?u"),
         ("+?-", "u??"),
         ("+?--", "u??d"),
-        ("+-?-", "uu??"),  # a check that proves nothing ends the row
+        ("+-?-", "uu??"),  # an inconclusive check ends the streak
         ("--?+", "?d??"),  # and forgives nothing
         ("--?++", "?d??u"),
         ("--?+?++", "?d????u"),

@@ -50,7 +50,7 @@ async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
         yield one
 
 
-# ------------------------------------------------------------------------------- what is answered
+# -------------------------------------------------------------------------------------- responses
 
 
 async def test_legacy_monitor_list_is_served_by_default(stage: Stage) -> None:
@@ -252,7 +252,7 @@ async def test_agent_that_fetches_too_often_gets_429(stage: Stage) -> None:
         async def ask() -> None:
             answers.append((await client.get("")).status_code)
 
-        # Together, since the allowance grows while a slow machine answers one after the other.
+        # Concurrently, since the allowance grows while a slow machine serves them in turn.
         async with trio.open_nursery() as nursery:
             for _ in range(200):
                 nursery.start_soon(ask)

@@ -28,7 +28,7 @@ def test_form_keeps_its_state_after_failover_to_another_member(
 ) -> None:
     async def main() -> None:
         async with wire(tmp_path / "a", daemon.path) as first:
-            # The second one is reached only when the test says so.
+            # The second one is reached only when the test allows it.
             second = type(first)(tmp_path / "b", daemon.path)
 
             async def hand(hands: Hands) -> None:

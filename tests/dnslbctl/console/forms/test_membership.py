@@ -172,7 +172,7 @@ def test_lost_response_is_not_reported_as_success(
         async with wire(tmp_path / "w", daemon.path) as between:
 
             async def hand(hands: Hands) -> None:
-                between.cut_at = "POST"  # the index is not told either, and 0 stays
+                between.cut_at = "POST"  # the index is not reported either, and 0 stays
                 for fill, *_ in orders:
                     await fill(hands)
                     await order(hands)

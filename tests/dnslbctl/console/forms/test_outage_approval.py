@@ -50,7 +50,7 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
     assert said[-3:] == [
         f"{name} A  -192.0.{number}.1 -192.0.{number}.2" for number, name in enumerate(NAMES)
     ]
-    # One lives again meanwhile, and another change is held instead: that was not shown.
+    # One recovers meanwhile, and another change is held instead, which was not shown.
     other = replace(HELD[0], id="ffffffff")
     foretell(form, found, replace(STATUS, changes=(other, *HELD[1:])))
     judgement = form.evaluate({"act": "approve"}, found)

@@ -92,7 +92,7 @@ ORDERS = [
     (sync, Command("sync", ("example.org",), "")),
 ]
 
-# What becomes of an order is the business of the form, which is the same for all.
+# The form handles a command's outcome in the same way for all commands.
 SOME_OR_ALL = pytest.mark.parametrize(
     "orders", [ORDERS[::4], pytest.param(ORDERS, marks=pytest.mark.long)], ids=("some", "all")
 )

@@ -50,7 +50,7 @@ async def test_ipv6_listener_is_healthy() -> None:
         try:
             listener.bind(("::1", 0))
         except OSError:
-            # Without IPv6 the check says so, and that it is ours.
+            # Without IPv6, the check reports a local problem.
             assert (await tcp.check_tcp(Monitor("tcp", "::1", 80))).healthy is None
             return
         listener.listen()
@@ -103,7 +103,7 @@ async def test_file_descriptor_exhaustion_yields_unknown() -> None:
 
 
 async def test_local_routing_error_yields_unknown() -> None:
-    # No TCP goes to the broadcast address: connect(2) says so before anything is sent.
+    # connect(2) rejects TCP to the broadcast address before anything is sent.
     result = await tcp.check_tcp(Monitor("tcp", "255.255.255.255", 80))
     assert result.healthy is None
 
