@@ -58,7 +58,7 @@ class Release:
         self, *argv: str, stderr: IO[bytes], environ: Mapping[str, str] = os.environ
     ) -> subprocess.Popen[bytes]:
         """Start the release's daemon."""
-        modules = ("dnslb.cli.main", "dnslb.election.raft.consensus.lease")
+        modules = ("dnslb.cli.main", "dnslb.election.raft.lease")
         if self.name == "0.1.0":
             modules = ("dnslb.daemon.main", "dnslb.election.raft.timings")
         # With -c and -m, Python imports from the working directory first.
