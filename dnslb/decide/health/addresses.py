@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from dnslb.decide.health.damping import FlapDamper
@@ -16,8 +16,10 @@ NO_ADDRESSES: frozenset[str] = frozenset()
 _NO_ROLES: Mapping[int, tuple[int, ...]] = {}
 
 
-def worst_position(states: Sequence[int], positions: Iterable[int]) -> int:
+def worst_position(states: Sequence[int], positions: Sequence[int]) -> int:
     """Return the first of ``positions`` that has the worst state: down, then unknown, then up."""
+    if len(positions) == 1:
+        return positions[0]
     return min(positions, key=lambda p: (DOWN, UNKNOWN, UP).index(states[p]))
 
 
@@ -104,9 +106,8 @@ class BalancerHealth:
         states = dict(zip(old, self.states, strict=True))
         self.states = bytes([states.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
         known = {(e.address, e.priority): s for e, s in zip(old, self._reported, strict=True)}
-        self._reported = bytearray(
-            known.get((e.address, e.priority), UNKNOWN) for e in lb.endpoints
-        )
+        roles = [(e.address, e.priority) for e in lb.endpoints]
+        self._reported = bytearray(known.get(role, UNKNOWN) for role in roles)
         self.dampers = {a: self.dampers.get(a) or FlapDamper() for a in lb.addresses}
         self.addresses = _group_by_address(lb, self.dampers)
 
@@ -132,9 +133,8 @@ class BalancerHealth:
         """Return a change if the endpoints of one address and priority have a new state."""
         worst = worst_position(self.states, positions)
         state = self.states[worst]
-        if state == self._reported[worst] or (
-            state == DOWN and one.address in self.lb.visits.unseen
-        ):
+        is_unseen = state == DOWN and one.address in self.lb.visits.unseen
+        if state == self._reported[worst] or is_unseen:
             return None
         for position in positions:
             self._reported[position] = state
@@ -145,8 +145,6 @@ class BalancerHealth:
 
         Addresses that have never passed their auto-detected check count as unknown, not as down.
         """
-        if DOWN not in self.states:
-            return {}
         down = {one.address for one in self.addresses if one.best_role(self.states)[1] == DOWN}
         down -= self.lb.visits.unseen
         found: dict[str, float] = {}
@@ -155,10 +153,8 @@ class BalancerHealth:
                 found[e.address] = min(since, found.get(e.address, since))
         return found
 
-    def unchecked_among(self, addresses: Collection[str], votes: VoteCount) -> Collection[str]:
+    def unchecked_among(self, addresses: Collection[str], votes: VoteCount) -> set[str]:
         """Return those of ``addresses`` that have had no health state, and have no check result."""
-        if not addresses:
-            return NO_ADDRESSES
         return {
             one.address
             for one in self.addresses
@@ -201,16 +197,11 @@ def _group_by_address(
     detected, addresses = frozenset(lb.visits.checks), []
     for address, positions in by_address.items():
         shown = {None if detected and lb.endpoints[p] in detected else p for p in positions}
-        priorities = sorted({lb.endpoints[p].priority for p in positions})
-        roles = _NO_ROLES
-        if len(priorities) > 1:
-            roles = {
-                priority: tuple(p for p in positions if lb.endpoints[p].priority == priority)
-                for priority in priorities
-            }
+        roles: dict[int, tuple[int, ...]] = {}
+        for priority, position in sorted([(lb.endpoints[p].priority, p) for p in positions]):
+            roles[priority] = (*roles.get(priority, ()), position)
+        best, several = min(roles), roles if len(roles) > 1 else _NO_ROLES
         addresses.append(
-            MonitoredAddress(
-                address, tuple(positions), len(shown), priorities[0], dampers[address], roles
-            )
+            MonitoredAddress(address, tuple(positions), len(shown), best, dampers[address], several)
         )
     return addresses

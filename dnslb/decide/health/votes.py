@@ -68,14 +68,9 @@ def _is_newer_stored_report(report: Report, kept: Report | None) -> bool:
     This compares the sender's timestamps. They are rounded to whole seconds, so after conversion to
     our clock the newer report could appear to be the older one.
     """
-    return (
-        report.stored
-        and kept is not None
-        and report.sent_wall is not None
-        and kept.sent_wall is not None
-        and report.sent_wall >= kept.sent_wall
-        and report.arrived_mono >= kept.arrived_mono
-    )
+    if not report.stored or kept is None or report.sent_wall is None or kept.sent_wall is None:
+        return False
+    return report.sent_wall >= kept.sent_wall and report.arrived_mono >= kept.arrived_mono
 
 
 @dataclass(slots=True)
@@ -232,11 +227,8 @@ class AgentTracker:
         # An agent that reconnects resends its latest report. Accept that report even if it is older
         # than the last one recorded for the agent.
         has_reconnected = agent.report is not None and agent.report.cut_off
-        if (
-            seen_mono < agent.seen_mono
-            and not has_reconnected
-            and not _is_newer_stored_report(report, agent.report)
-        ):
+        is_older = seen_mono < agent.seen_mono and not _is_newer_stored_report(report, agent.report)
+        if is_older and not has_reconnected:
             return False
         if report.sent_wall is not None and not report.stored and report.age_s == 0.0:
             agent.note_skew(report.arrived_wall - report.sent_wall)
@@ -437,10 +429,9 @@ class AgentTracker:
 
 def _reason(report: Report, monitors: MonitorList, index: int) -> Reason | None:
     """Return the agent's reason for a monitor, given its index in ``monitors``."""
-    found: int | None = index
-    if report.monitors is not monitors:
-        found = report.monitors.index_of.get(monitors.monitors[index])
-    return None if found is None else report.reasons.get(found)
+    if report.monitors is monitors:
+        return report.reasons.get(index)
+    return report.reasons.get(report.monitors.index_of.get(monitors.monitors[index], -1))
 
 
 def _to_bitmask(votes: bytes, table: bytes) -> int:
@@ -453,8 +444,7 @@ def _to_bitmask(votes: bytes, table: bytes) -> int:
 
 def _union_of_others(masks: Sequence[int], own: int) -> int:
     """Return the union of all bitmasks except the one at index ``own``."""
-    others = (mask for i, mask in enumerate(masks) if i != own)
-    return reduce(or_, others, 0)
+    return reduce(or_, (*masks[:own], *masks[own + 1 :]), 0)
 
 
 def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
@@ -499,10 +489,9 @@ class VoteCount:
         if older.ups == self.ups and older.downs == self.downs:
             return ()
         # Compare as big integers, since a loop over ten thousand monitors would be too slow.
-        differs = int.from_bytes(self.ups) ^ int.from_bytes(older.ups[:size].ljust(size, b"\0"))
-        differs |= int.from_bytes(self.downs) ^ int.from_bytes(
-            older.downs[:size].ljust(size, b"\0")
-        )
+        differs = 0
+        for new, old in ((self.ups, older.ups), (self.downs, older.downs)):
+            differs |= int.from_bytes(new) ^ int.from_bytes(old[:size].ljust(size, b"\0"))
         return [found.start() for found in _NOT_ZERO.finditer(differs.to_bytes(size))]
 
 

@@ -7,14 +7,13 @@ freezes that load balancer and continues with the others (`safety.md` 4.8).
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from dnslb.decide.guard.total_outages import OutageTracker
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth, HealthChange
 from dnslb.decide.health.damping import FlapDamper
-from dnslb.decide.health.votes import VoteCount
 from dnslb.decide.selection.candidates import AddressStates, resolve_states
+from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.desired import choose_addresses
 from dnslb.decide.selection.first_publication import FirstPublication
 from dnslb.decide.selection.history import OutageRecovery, Replacements, missing_sources
@@ -23,8 +22,6 @@ from dnslb.decide.selection.overrides import OverrideHistory
 from dnslb.decide.selection.result import DesiredAddresses
 from dnslb.decide.zones.registry import Unserved
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.current_time import Now
-from dnslb.model.operator_commands import OperatorState
 from dnslb.model.views.status import LoadBalancerState, LoadBalancerView
 
 _FIRST_CHECK_WAIT_S = 10.0
@@ -65,7 +62,7 @@ class Balancer:
         # The memory that carries over from one evaluation to the next.
         self.health = BalancerHealth(lb, indexes)
         self.overrides = OverrideHistory()
-        self.replacements = Replacements(lb)
+        self._replacements = Replacements(lb)
         self._recovery = OutageRecovery()
         self.first: FirstPublication | None = None
         """The history that applies until dnslb owns addresses at this name; otherwise None."""
@@ -112,8 +109,8 @@ class Balancer:
         if self.frozen is None and (lb is self.lb or lb == self.lb):
             return has_moved
         if self.decided:
-            self.replacements.note_removed(self.lb, lb, self.unhealthy | self.excluded)
-        self.replacements.note_added(self.lb, lb, self.desired.awaited)
+            self._replacements.note_removed(self.lb, lb, self.unhealthy | self.excluded)
+        self._replacements.note_added(self.lb, lb, self.desired.awaited)
         self.health.reconfigure(lb)
         self.lb, self.frozen = lb, lb.fault or None
         return True
@@ -123,71 +120,47 @@ class Balancer:
         self.frozen, self.due_mono = cause, None
         self.desired = DesiredAddresses(published or (), "frozen")
 
-    def evaluate(
-        self,
-        votes: VoteCount,
-        operator: OperatorState,
-        published: tuple[str, ...] | None,
-        owned: Collection[str],
-        outages: OutageTracker,
-        now: Now,
-    ) -> Evaluation:
-        """Recompute the desired addresses, and when to evaluate again.
-
-        ``published`` has the addresses in DNS, or is None if they have never been read. ``owned``
-        has the addresses that dnslb last wrote or adopted.
-        """
-        # Each step adds the times at which its result may change without a new event.
-        timers: list[float] = []
-        in_dns = frozenset(published or ())
-        changes = self.health.update(votes, now)
-        states = resolve_states(self.health, votes, operator, outages, in_dns, timers, now)
+    def evaluate(self, context: EvaluationContext) -> Evaluation:
+        """Recompute the desired addresses, and when to evaluate again."""
+        changes = self.health.update(context.votes, context.now)
+        states = resolve_states(self.health, context)
         self._index_by_state(states.candidates)
-        self.has_flap_history = any(damper.has_history for damper in self.dampers.values())
-        self.overrides.update(self.health.addresses, states.overrides, in_dns)
+        self.has_flap_history = any(damper.has_history for damper in self.health.dampers.values())
+        self.overrides.update(self.health, states.overrides, context.published or ())
 
-        past = self.replacements.update(
-            self.health, votes, published or (), owned, timers, now.mono
-        )
-        past = self._add_outage(past, in_dns, outages, timers, now)
-        inputs = SelectionInput(self.lb.policy, states.candidates, published, past)
+        history = self._update_history(context)
+        inputs = SelectionInput(self.lb.policy, states.candidates, context.published, history)
         desired = choose_addresses(inputs)
-        self.first = None if owned else self.first or FirstPublication()
+        self.first = None if context.owned else self.first or FirstPublication()
         if self.first is not None:
             self.first.record(inputs, desired)
             pending = self._without_first_result(states.candidates)
-            desired = self.first.wait_for_primary(inputs, desired, pending, timers, now.mono)
+            desired = self.first.wait_for_primary(inputs, desired, pending, context)
         self.desired, self.decided = desired, True
 
         self.overrides.forget_standbys(self.healthy, desired.addresses)
-        timers.append(overdue_mono := self.replacements.time_wait(desired.awaited, now.mono))
+        is_overdue = self._replacements.is_overdue(desired.awaited, context)
         overall = self._overall_state(states.candidates)
-        is_new = overall == "unknown" and self._awaits_first_health(states, timers, now)
-        self.due_mono = min([at for at in timers if now.mono < at < math.inf], default=None)
-        return Evaluation(inputs, states, changes, overall, is_new, now.mono >= overdue_mono)
+        is_new = overall == "unknown" and self._awaits_first_health(states, context)
+        self.due_mono = context.due_mono if context.due_mono < math.inf else None
+        return Evaluation(inputs, states, changes, overall, is_new, is_overdue)
 
     def _index_by_state(self, candidates: Sequence[AddressCandidate]) -> None:
         self.healthy = _addresses_of([c for c in candidates if c.state == "healthy"])
-        self.unknown = _addresses_of([c for c in candidates if c.state == "unknown"])
-        self.excluded = _addresses_of(excluded := [c for c in candidates if c.is_excluded])
-        waiting = [c for c in excluded if c.last_resort == "awaiting-failback"]
-        self.awaiting_failback = _addresses_of(waiting)
+        self.unknown = self.excluded = self.awaiting_failback = NO_ADDRESSES
+        if len(self.healthy) < len(candidates):
+            self.unknown = _addresses_of([c for c in candidates if c.state == "unknown"])
+            self.excluded = _addresses_of(excluded := [c for c in candidates if c.is_excluded])
+            waiting = [c for c in excluded if c.last_resort == "awaiting-failback"]
+            self.awaiting_failback = _addresses_of(waiting)
 
-    def _add_outage(
-        self,
-        history: AddressHistory,
-        in_dns: frozenset[str],
-        outages: OutageTracker,
-        timers: list[float],
-        now: Now,
-    ) -> AddressHistory:
-        """Track total outages, and return ``history`` with what they mean for the selection."""
-        lb, recovery = self.lb, self._recovery
+    def _update_history(self, context: EvaluationContext) -> AddressHistory:
+        """Track replacements and total outages, and return what they mean for the selection."""
+        history, recovery = self._replacements.update(self.health, context), self._recovery
         if self.healthy:
-            in_use = (*in_dns, *self.desired.addresses)
-            timers.append(recovery.on_some_healthy(lb, self.healthy, in_use, outages, now.mono))
+            recovery.on_some_healthy(self.lb, self.healthy, self.desired.addresses, context)
         elif self.dampers and not self.unknown:
-            history = history._replace(withdrawn_s=recovery.on_all_down(lb.name, outages, now.mono))
+            history = history._replace(withdrawn_s=recovery.on_all_down(self.lb.name, context))
         return history._replace(recovering=recovery.recovering) if recovery.recovering else history
 
     def _without_first_result(self, candidates: Sequence[AddressCandidate]) -> dict[str, int]:
@@ -205,10 +178,10 @@ class Balancer:
         if self.unserved or is_target_unknown:
             return "unknown"
         is_enough = 0 < self.lb.policy.enough <= len(self.healthy)
-        is_healthy = is_enough or all(c.state in ("healthy", "drained") for c in candidates)
+        is_healthy = is_enough or {c.state for c in candidates} <= {"healthy", "drained"}
         return "healthy" if is_healthy else "degraded"
 
-    def _awaits_first_health(self, states: AddressStates, timers: list[float], now: Now) -> bool:
+    def _awaits_first_health(self, states: AddressStates, context: EvaluationContext) -> bool:
         """Return whether new addresses are in the normal wait for their first health state.
 
         The wait is not normal while a published address is down, or once results are overdue.
@@ -219,9 +192,10 @@ class Balancer:
             return True
         if not 0 < len(states.unchecked) == len(states.candidates):
             return False
-        self._first_check_due_mono = min(self._first_check_due_mono, now.mono + _FIRST_CHECK_WAIT_S)
-        timers.append(self._first_check_due_mono)
-        return now.mono < self._first_check_due_mono
+        due_mono = min(self._first_check_due_mono, context.now.mono + _FIRST_CHECK_WAIT_S)
+        self._first_check_due_mono = due_mono
+        context.evaluate_at(due_mono)
+        return context.now.mono < due_mono
 
 
 def _addresses_of(candidates: Sequence[AddressCandidate]) -> frozenset[str]:

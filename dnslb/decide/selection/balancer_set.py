@@ -8,6 +8,7 @@ from typing import Protocol
 from dnslb.decide.health.removed_addresses import removed_endpoints
 from dnslb.decide.health.votes import AgentState, AgentTracker, VoteCount
 from dnslb.decide.selection.balancer import Balancer, Evaluation
+from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.work_queues import DueTimes, WorkQueue
@@ -28,13 +29,11 @@ class BalancerListener(Protocol):
         """Report that an agent gained or lost its vote."""
 
     def view(
-        self, balancer: Balancer, result: Evaluation, votes: VoteCount, reads_zones: bool, now: Now
+        self, balancer: Balancer, result: Evaluation, context: EvaluationContext
     ) -> LoadBalancerView:
         """Return the view of a load balancer that was just evaluated."""
 
-    def frozen_view(
-        self, balancer: Balancer, published: tuple[str, ...] | None, reads_zones: bool
-    ) -> LoadBalancerView:
+    def frozen_view(self, balancer: Balancer, context: EvaluationContext) -> LoadBalancerView:
         """Return the view of a frozen load balancer."""
 
     def on_evaluation_failed(self, name: str, error: Exception, now: Now) -> None:
@@ -176,24 +175,22 @@ class BalancerSet:
         ours = self._store.owned_addresses(name)
         published = self._published_addresses(name, ours, reads_zones)
         balancer.unserved = self._zones.not_served_reason(name) if reads_zones else None
+        if reads_zones and published is not None and balancer.frozen is None:
+            decisions.remember_empty_sources(balancer.lb, (*published, *(ours or ())))
+        operator, outages = self._store.operator, decisions.guard.outages
+        empty = decisions.remembered.empty_sources(name)
+        context = EvaluationContext(
+            self.vote_count, operator, outages, published, ours or (), empty, reads_zones, now
+        )
         if balancer.frozen is not None:
             balancer.freeze(balancer.frozen, published)
-            return self._listener.frozen_view(balancer, published, reads_zones)
-        if reads_zones and published is not None:
-            decisions.remember_empty_sources(balancer.lb, (*published, *(ours or ())))
-        balancer.replacements.empty_sources = decisions.remembered.empty_sources(name)
+            return self._listener.frozen_view(balancer, context)
         try:
-            votes, operator, outages = (
-                self.vote_count,
-                self._store.operator,
-                decisions.guard.outages,
-            )
-            result = balancer.evaluate(votes, operator, published, ours or (), outages, now)
-            view = self._listener.view(balancer, result, votes, reads_zones, now)
+            view = self._listener.view(balancer, balancer.evaluate(context), context)
         except Exception as e:  # noqa: BLE001  the boundary of safety.md 4.8
             balancer.freeze(type(e), published)
             self._listener.on_evaluation_failed(name, e, now)
-            return self._listener.frozen_view(balancer, published, reads_zones)
+            return self._listener.frozen_view(balancer, context)
         if balancer.due_mono is not None:
             self.due.put(name, balancer.due_mono)
         if balancer.has_flap_history:

@@ -13,14 +13,14 @@ The rules in `desired.py` then select among the results.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from dnslb.decide.guard.total_outages import OutageTracker
 from dnslb.decide.guard.withdrawal_guard import failback_id, is_approved
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.health.damping import DampedState
-from dnslb.decide.health.votes import VoteCount
+from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.cordons import CordonExemption, cordon_exemptions
 from dnslb.decide.selection.inputs import (
     AddressCandidate,
@@ -28,10 +28,9 @@ from dnslb.decide.selection.inputs import (
     LastResort,
     best_healthy_priority,
 )
-from dnslb.decide.selection.overrides import effective_override, find_override
+from dnslb.decide.selection.overrides import EndpointOverrides, effective_override, find_override
 from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, LoadBalancer
-from dnslb.model.current_time import Now
-from dnslb.model.operator_commands import Cordon, OperatorState, Override
+from dnslb.model.operator_commands import Cordon
 from dnslb.model.votes.health import UP
 
 
@@ -40,86 +39,73 @@ class AddressStates:
     """The addresses of a load balancer with their states, and what else explains those states."""
 
     candidates: list[AddressCandidate]
-    overrides: Sequence[Override | None]
-    """The override or cordon of each endpoint, by position; may be empty if there are none."""
+    overrides: EndpointOverrides
+    """The endpoints' overrides, including the cordons that drain them."""
     unchecked: Collection[str]
     """The addresses without an override for which no agent has reported a result yet."""
     exempt_cordons: Mapping[str, CordonExemption]
 
 
-def resolve_states(
-    health: BalancerHealth,
-    votes: VoteCount,
-    operator: OperatorState,
-    outages: OutageTracker,
-    published: frozenset[str],
-    timers: list[float],
-    now: Now,
-) -> AddressStates:
-    """Return the state of each address, and add the end of each damping delay to ``timers``."""
-    lb = health.lb
+def resolve_states(health: BalancerHealth, context: EvaluationContext) -> AddressStates:
+    """Return the state of each address."""
+    lb, operator, published = health.lb, context.operator, frozenset(context.published or ())
     overrides = [find_override(operator, lb.name, e) for e in lb.endpoints if operator.overrides]
     usable = overrides
     if lb.policy.is_cname:
         # Even an override must not publish a target that does not resolve.
-        unresolved = health.unresolved_targets(votes, published)
+        unresolved = health.unresolved_targets(context.votes, published)
         usable = [
             None if o and o.kind == "force-up" and e.address in unresolved else o
             for o, e in zip(overrides, lb.endpoints, strict=False)
         ]
-    unapproved = _needing_failback_approval(health, operator, outages, now) - published
-    candidates = _damped_health(health, usable, unapproved, published, timers, now)
+    unapproved = _needing_failback_approval(health, context) - published
+    candidates = _damped_health(health, usable, unapproved, context)
     unknown = {c.address for c in candidates if c.state == "unknown"}
-    states = AddressStates(candidates, overrides, health.unchecked_among(unknown, votes), {})
+    unchecked = health.unchecked_among(unknown, context.votes) if unknown else unknown
+    states = AddressStates(candidates, overrides, unchecked, {})
     if lb.cordoned:
         _cordons(lb, states)
     if unapproved:
-        _standby_failback(lb, states, outages)
-    _last_resort(states)
+        _standby_failback(lb, states, context.outages)
+    if overrides or unapproved:
+        _last_resort(states)
     return states
 
 
 def _damped_health(
     health: BalancerHealth,
-    overrides: Sequence[Override | None],
+    overrides: EndpointOverrides,
     unapproved: Collection[str],
-    published: frozenset[str],
-    timers: list[float],
-    now: Now,
+    context: EvaluationContext,
 ) -> list[AddressCandidate]:
     """Advance each address's flap damper, and apply its overrides to the damped state."""
     lb, votes, cordoned = health.lb, bytearray(health.states), dict(health.lb.cordoned)
+    published, now = frozenset(context.published or ()), context.now
     for position, override in enumerate(overrides):
         if override and override.kind == "force-up":
             votes[position] = UP
     candidates = []
     for one in health.addresses:
-        address, damper = one.address, one.damper
+        address, damper, in_dns = one.address, one.damper, one.address in published
         own = [overrides[p] for p in one.positions] if overrides else ()
         kind = override.kind if own and (override := effective_override(own)) else None
         priority, vote = one.vote(lb, votes, is_forced_up=kind == "force-up")
         # A failure during an override or a cordon is planned, and does not count as a flap.
         damper.set_state(vote, now, is_overridden=kind is not None or address in cordoned)
-        if (due_mono := damper.settle(lb.policy, address in published, now)) is not None:
-            timers.append(due_mono)
+        if (due_mono := damper.settle(lb.policy, in_dns, now)) is not None:
+            context.evaluate_at(due_mono)
         state, last_resort = _overrides(damper.damped_state, kind, own, address in unapproved)
         is_rising = state == "unknown" and vote == "up"
+        wait_s = damper.up_after_s(lb.policy, now.mono) if is_rising else 0.0
+        healthy_mono = damper.healthy_mono
         candidates.append(
-            AddressCandidate(
-                address,
-                priority,
-                state,
-                address in published,
-                damper.healthy_mono,
-                last_resort,
-                damper.up_after_s(lb.policy, now.mono) if is_rising else 0.0,
-            )
+            AddressCandidate(address, priority, state, in_dns, healthy_mono, last_resort, wait_s)
         )
     return candidates
 
 
 def _overrides(
-    health: DampedState, kind: str | None, own: Sequence[Override | None], needs_approval: bool
+    health: DampedState, kind: str | None, own: EndpointOverrides, needs_approval: bool
 ) -> tuple[AddressState, LastResort | None]:
     """Apply the ``kind`` of override in effect for an address; ``own`` has all of its overrides."""
     if kind == "force-down":
@@ -134,14 +120,12 @@ def _overrides(
     return health, None
 
 
-def _needing_failback_approval(
-    health: BalancerHealth, operator: OperatorState, outages: OutageTracker, now: Now
-) -> set[str]:
+def _needing_failback_approval(health: BalancerHealth, context: EvaluationContext) -> set[str]:
     """Return the addresses that were withdrawn as unhealthy and need approval to return.
 
     This applies only with `failback = "manual"` (`safety.md` 4.12).
     """
-    lb = health.lb
+    lb, operator, outages, now = health.lb, context.operator, context.outages, context.now
     if not (waiting := outages.awaiting_failback(lb.name)):
         return set()
     if lb.policy.failback != "manual":
@@ -194,10 +178,8 @@ def _last_resort(states: AddressStates) -> None:
     While the health of any address is unknown, this applies only to those that are in DNS.
     """
     found = {c.state for c in states.candidates}
-    if "healthy" not in found:
-        states.candidates = [
-            c._replace(state="healthy")
-            if c.last_resort and (c.published or "unknown" not in found)
-            else c
-            for c in states.candidates
-        ]
+    if "healthy" in found:
+        return
+    for index, c in enumerate(states.candidates):
+        if c.last_resort and (c.published or "unknown" not in found):
+            states.candidates[index] = c._replace(state="healthy")

@@ -82,11 +82,13 @@ def min_published(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddre
     This never adds an address to DNS, and never keeps one that is drained or forced down. Addresses
     of the active priority are kept first, and then the most recently healthy ones.
     """
+    chosen = frozenset(desired.addresses)
+    if len(chosen) == len(lb.candidates):
+        return desired
 
     def rank(c: AddressCandidate) -> tuple[bool, float, int, str]:
         return c.priority != lb.active_priority, -c.healthy_mono, c.priority, c.address
 
-    chosen = frozenset(desired.addresses)
     kept: list[str] = []
     for group, minimum in required_minimums(lb.policy, lb.candidates, lb.active_priority):
         others = [c for c in group if c.address not in chosen]
@@ -155,7 +157,7 @@ def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
         # one of them may be the only address that still works.
         current = tuple(dict.fromkeys((*current, *lb.history.removed)))
     kept = _without_excluded(lb, current)
-    return DesiredAddresses(kept, "keep").because(Why.ALL_DOWN_KEPT, kept)
+    return DesiredAddresses(kept, "keep").because(Why.ALL_DOWN_POLICY, kept)
 
 
 def republish_withdrawn(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
@@ -248,8 +250,7 @@ def best_target(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
 
     So a published target of unknown health is replaced only by a healthy one of a better priority.
     """
-    best = (min(lb.serving, key=lambda c: (c.priority, not c.published)).address,)
-    return DesiredAddresses(best, "verdict").because(Why.BEST_TARGET, best)
+    return DesiredAddresses((preferred_target(lb).address,), "verdict").because(Why.BEST_TARGET)
 
 
 def keep_target_until_replaced(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
@@ -257,10 +258,7 @@ def keep_target_until_replaced(lb: SelectionInput, desired: DesiredAddresses) ->
 
     Otherwise a standby would be published for just a moment.
     """
-    removed = lb.history.removed
-    if not removed or any(
-        c.state == "unknown" for c in lb.serving if c.address in desired.addresses
-    ):
+    if not (removed := lb.history.removed) or preferred_target(lb).state == "unknown":
         return desired
     new, sources = lb.replacements(lb.active_priority - 1)
     if not (new or sources):
@@ -273,6 +271,11 @@ def keep_target(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
     """Leave the record unchanged, even if its target is drained, forced down or removed."""
     rule: Rule = "unknown" if _condition_of(lb) == "unknown" else "keep"
     return DesiredAddresses(lb.published or (), rule).because(Why.TARGET_KEPT)
+
+
+def preferred_target(lb: SelectionInput) -> AddressCandidate:
+    """Return the target that `best_target` selects."""
+    return min(lb.serving, key=lambda c: (c.priority, not c.published))
 
 
 CNAME_RULES: Sequence[tuple[SelectionRule, Sequence[Condition]]] = (

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 
+from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.desired import choose_addresses
 from dnslb.decide.selection.inputs import SelectionInput
 from dnslb.decide.selection.result import DesiredAddresses, Why
@@ -55,8 +56,7 @@ class FirstPublication:
         lb: SelectionInput,
         desired: DesiredAddresses,
         pending: Mapping[str, int],
-        timers: list[float],
-        now_mono: float,
+        context: EvaluationContext,
     ) -> DesiredAddresses:
         """Leave DNS unchanged for up to `PRIMARY_WAIT_S`, rather than begin with a standby.
 
@@ -67,9 +67,9 @@ class FirstPublication:
         if desired.mirrors_dns or any(c.published for c in lb.candidates):
             return desired
         if awaited := [one for one, priority in pending.items() if priority < lb.healthy_priority]:
-            self._wait_until_mono = min(self._wait_until_mono, now_mono + PRIMARY_WAIT_S)
-        timers.append(self._wait_until_mono)
-        if not awaited or now_mono >= self._wait_until_mono:
+            self._wait_until_mono = min(self._wait_until_mono, context.now.mono + PRIMARY_WAIT_S)
+        context.evaluate_at(self._wait_until_mono)
+        if not awaited or context.now.mono >= self._wait_until_mono:
             return desired
         unchanged = DesiredAddresses(lb.published or (), "unknown")
         return unchanged.because(Why.AWAITING_PRIMARY, awaited)

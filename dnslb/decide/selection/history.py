@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
-from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S, OutageTracker
+from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth
 from dnslb.decide.health.removed_addresses import RemovedAddresses
-from dnslb.decide.health.votes import VoteCount
+from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressHistory
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 
@@ -16,6 +16,7 @@ _REPLACEMENT_WINDOW_S = 600.0
 """An address removed within this many seconds of adding a new one counts as replaced by it."""
 _REPLACEMENT_WAIT_S_MAX = 60.0
 """An alert fires if a replacement address has no health state after this many seconds."""
+_NO_HISTORY = AddressHistory()
 
 
 class OutageRecovery:
@@ -24,61 +25,46 @@ class OutageRecovery:
     The grace period starts with the first healthy address, and lets the others recover too.
     """
 
-    __slots__ = ("_until_mono", "recovering")
-
     def __init__(self) -> None:
         self.recovering = NO_ADDRESSES
         """The addresses that were published or desired when the grace period began."""
         self._until_mono: float | None = None
 
-    def on_all_down(self, name: str, outages: OutageTracker, now_mono: float) -> dict[str, float]:
+    def on_all_down(self, name: str, context: EvaluationContext) -> dict[str, float]:
         """Begin or continue a total outage, and return `AddressHistory.withdrawn_s`."""
         self._until_mono = None
-        began_mono = outages.begin_total_outage(name, now_mono)
-        withdrawn = failures.addresses if (failures := outages.failures_of(name)) else {}
+        began_mono = context.outages.begin_total_outage(name, context.now.mono)
+        withdrawn = failures.addresses if (failures := context.outages.failures_of(name)) else {}
         return {address: max(0.0, began_mono - mono) for address, mono in withdrawn.items()}
 
     def on_some_healthy(
         self,
         lb: LoadBalancer,
         healthy: Collection[str],
-        in_use: Collection[str],
-        outages: OutageTracker,
-        now_mono: float,
-    ) -> float:
-        """Begin, continue or end the grace period, and return its end (infinite if there is none).
+        desired: Iterable[str],
+        context: EvaluationContext,
+    ) -> None:
+        """Begin, continue or end the grace period; it ends early once `enough` are healthy.
 
-        ``in_use`` has the addresses that are published or desired. The period ends early once
-        `enough` addresses are healthy.
+        ``desired`` has the addresses that the previous evaluation selected.
         """
-        outages.record_recovered(lb.name, healthy)
-        failures = outages.failures_of(lb.name)
+        context.outages.record_recovered(lb.name, healthy)
+        failures, now_mono = context.outages.failures_of(lb.name), context.now.mono
         if failures is not None and failures.down_since is not None:
             if self._until_mono is None:
-                self.recovering = frozenset(in_use)
+                self.recovering = frozenset(desired).union(context.published or ())
                 self._until_mono = now_mono + lb.policy.up_after_s + RECOVERY_GRACE_S
             if now_mono < self._until_mono and not 0 < lb.policy.enough <= len(healthy):
-                return self._until_mono
-            outages.end_total_outage(lb.name)
+                context.evaluate_at(self._until_mono)
+                return
+            context.outages.end_total_outage(lb.name)
         self.recovering, self._until_mono = NO_ADDRESSES, None
-        return math.inf
 
 
 class Replacements:
     """Tracks the addresses that reloads and discovery add and remove (`safety.md` 4.10)."""
 
-    __slots__ = (
-        "_added",
-        "_added_until_mono",
-        "_overdue_mono",
-        "_removed",
-        "_updated_mono",
-        "empty_sources",
-    )
-
     def __init__(self, lb: LoadBalancer) -> None:
-        self.empty_sources: tuple[str, ...] = ()
-        """`OwnedRRset.empty_sources` for this name."""
         # The recently added addresses, and until when they count as replacements. That time is
         # infinite until the next `update`.
         self._added, self._added_until_mono = frozenset(lb.addresses), math.inf
@@ -101,28 +87,21 @@ class Replacements:
             self._removed = self._removed or RemovedAddresses()
             self._removed.note_removal(old, new, unwanted)
 
-    def update(
-        self,
-        health: BalancerHealth,
-        votes: VoteCount,
-        published: Collection[str],
-        owned: Collection[str],
-        timers: list[float],
-        now_mono: float,
-    ) -> AddressHistory:
+    def update(self, health: BalancerHealth, context: EvaluationContext) -> AddressHistory:
         """Return the addresses in DNS that are no longer configured, and what they wait for."""
-        lb, dampers = health.lb, health.dampers
-        self._updated_mono = now_mono
+        lb, dampers, published = health.lb, health.dampers, context.published or ()
+        now_mono = self._updated_mono = context.now.mono
         self._added_until_mono = min(self._added_until_mono, now_mono + _REPLACEMENT_WINDOW_S)
         unlisted = [a for a in published if a not in dampers and a not in lb.policy.fallback]
         if not (unlisted or lb.removed):
             self._removed = None
-            return AddressHistory(missing_sources={} if dampers else missing_sources(lb))
+            return _NO_HISTORY if dampers else AddressHistory(missing_sources=missing_sources(lb))
         removed = self._removed = self._removed or RemovedAddresses()
-        removed.update(lb, {*unlisted, *(one.address for one in lb.removed)}, votes, now_mono)
-        timers.append(removed.due_mono)
-        ours = [a for a in unlisted if a in owned]
-        dropped = removed.dropped(lb, ours, self.empty_sources)
+        checked = {*unlisted, *(one.address for one in lb.removed)}
+        removed.update(lb, checked, context.votes, now_mono)
+        context.evaluate_at(removed.due_mono)
+        ours = [a for a in unlisted if a in context.owned]
+        dropped = removed.dropped(lb, ours, context.empty_sources)
         awaits_sources = not dampers or set(unlisted).difference(removed.failed, dropped)
         return AddressHistory(
             removed=tuple(a for a in ours if a not in removed.failed),
@@ -132,11 +111,12 @@ class Replacements:
             failed=() if set(unlisted).isdisjoint(removed.healthy) else removed.failed,
         )
 
-    def time_wait(self, awaited: Collection[str], now_mono: float) -> float:
-        """Return when the wait for the ``awaited`` replacements is overdue; infinite if none is."""
-        overdue_mono = min(self._overdue_mono, now_mono + _REPLACEMENT_WAIT_S_MAX)
+    def is_overdue(self, awaited: Collection[str], context: EvaluationContext) -> bool:
+        """Time the wait for the ``awaited`` replacements, and return whether it is too long."""
+        overdue_mono = min(self._overdue_mono, context.now.mono + _REPLACEMENT_WAIT_S_MAX)
         self._overdue_mono = overdue_mono if awaited else math.inf
-        return self._overdue_mono
+        context.evaluate_at(self._overdue_mono)
+        return context.now.mono >= self._overdue_mono
 
 
 def missing_sources(lb: LoadBalancer) -> dict[str, int]:

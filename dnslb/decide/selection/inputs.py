@@ -110,11 +110,8 @@ class SelectionInput:
         """
         new, sources = self.history.new, self.history.missing_sources
         unknown = [c for c in self.candidates if c.state == "unknown" and not c.published]
-        addresses = {
-            c.address: c.priority
-            for c in unknown
-            if c.address in new and c.priority <= priority_max
-        }
+        eligible = [c for c in unknown if c.address in new and c.priority <= priority_max]
+        addresses = {c.address: c.priority for c in eligible}
         return addresses, {source: p for source, p in sources.items() if p <= priority_max}
 
 

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from dnslb.decide.health.addresses import MonitoredAddress
+from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.site_names import to_subject
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState, Override, Pause, covering_scopes
+
+EndpointOverrides = Sequence[Override | None]
+"""The override of each endpoint, by position; may be empty if there are none."""
 
 
 def find_pause(
@@ -35,7 +38,7 @@ def find_override(operator: OperatorState, lb: str, endpoint: Endpoint) -> Overr
     return overrides.get((lb, site)) or overrides.get((ANY_SCOPE, site))
 
 
-def effective_override(overrides: Sequence[Override | None]) -> Override | None:
+def effective_override(overrides: EndpointOverrides) -> Override | None:
     """Return the override in effect for an address, given that of each of its endpoints.
 
     One endpoint that is forced down takes the whole address down. An address is forced up only when
@@ -54,17 +57,12 @@ class OverrideHistory:
     No decision depends on the ended overrides.
     """
 
-    __slots__ = ("active", "ended")
-
     def __init__(self) -> None:
         self.active: dict[str, Override] = {}
         self.ended: dict[str, Override] = {}
 
     def update(
-        self,
-        addresses: Sequence[MonitoredAddress],
-        overrides: Sequence[Override | None],
-        published: Collection[str],
+        self, health: BalancerHealth, overrides: EndpointOverrides, published: Sequence[str]
     ) -> None:
         """Record ``overrides``, which has the override of each endpoint or is empty.
 
@@ -74,7 +72,7 @@ class OverrideHistory:
         if not (self.active or self.ended or any(overrides)):
             return
         earlier, self.active, self.ended = self.ended | self.active, {}, {}
-        for one in addresses:
+        for one in health.addresses:
             if override := effective_override([overrides[p] for p in one.positions if overrides]):
                 self.active[one.address] = override
             elif override := earlier.get(one.address):

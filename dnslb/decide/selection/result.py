@@ -33,12 +33,11 @@ class Why(Enum):
     MIN_PUBLISHED = auto()  # the addresses that stay
     FAIL_STATIC = auto()  # the addresses that stay
     AWAITING_REPLACEMENT = auto()  # the removed addresses that stay
-    ALL_DOWN_POLICY = auto()
-    ALL_DOWN_KEPT = auto()  # the addresses that stay
+    ALL_DOWN_POLICY = auto()  # the addresses that stay, if the records are kept
     REPUBLISHED = auto()  # the addresses that are published again
     REPUBLISHED_OVER_STANDBY = auto()  # the addresses that are published again
     SIZE_LIMIT = auto()  # the addresses that are left out
-    BEST_TARGET = auto()  # the selected target
+    BEST_TARGET = auto()
     AWAITING_TARGET = auto()  # the removed target that stays
     TARGET_KEPT = auto()
     AWAITING_PRIMARY = auto()  # the addresses and discovery sources that have no result

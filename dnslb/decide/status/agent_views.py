@@ -35,10 +35,8 @@ def describe_agent(name: str, agent: AgentState) -> str:
     """Describe an agent's state, including why it has no vote or is suspect."""
     skew = agent.skew_s
     if skew is not None and abs(skew) > SKEW_S_MAX:
-        return (
-            f"{name} is ignored, because its clock is {abs(skew):.0f} s "
-            f"{'behind' if skew > 0 else 'ahead of'} this host's"
-        )
+        direction = "behind" if skew > 0 else "ahead of"
+        return f"{name} is ignored, because its clock is {abs(skew):.0f} s {direction} this host's"
     if agent.report is None:
         return f"{name} has not reported yet"
     if agent.is_isolated:
@@ -49,17 +47,14 @@ def describe_agent(name: str, agent: AgentState) -> str:
         what = "reports all endpoints down while other agents do not"
         if not agent.reports_all_down:
             what = "is the only agent that reports most endpoints down"
-        return (
-            f"{name} {what}: "
-            f"{_most_common_failure(agent.report) or 'its own network may be broken'}"
-        )
+        return f"{name} {what}: {_likely_cause(agent.report)}"
     return f"{name} is reporting"
 
 
-def _most_common_failure(report: Report) -> str:
-    """Return the most common failure reason in a report, or ""."""
-    reasons = [one for index, one in report.reasons.items() if report.votes[index] == DOWN]
-    return "".join(str(one) for one, _ in Counter(reasons).most_common(1))
+def _likely_cause(report: Report) -> str:
+    """Return the most common failure reason in the report of a suspect agent."""
+    reasons = Counter(one for index, one in report.reasons.items() if report.votes[index] == DOWN)
+    return str(max(reasons, key=reasons.__getitem__, default="")) or "its own network may be broken"
 
 
 def _why_not_fresh(name: str, report: Report, agent: AgentState) -> str:
@@ -67,9 +62,7 @@ def _why_not_fresh(name: str, report: Report, agent: AgentState) -> str:
         return f"{name} is not reporting"
     # The agent's reports arrive but have already expired, so "not reporting" would be misleading.
     age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
-    when = (
-        f"already {age_s:.0f} s old on arrival"
-        if age_s > 0
-        else f"dated {-age_s:.0f} s in the future"
-    )
+    when = f"dated {-age_s:.0f} s in the future"
+    if age_s > 0:
+        when = f"already {age_s:.0f} s old on arrival"
     return f"{name} is ignored, because its latest report was {when}"

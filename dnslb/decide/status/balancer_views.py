@@ -2,26 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain
 
 from dnslb.api.text import endpoint_name, plural
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.health.votes import AgentState, VoteCount
 from dnslb.decide.selection.balancer import Balancer, Evaluation
+from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate, best_healthy_priority, by_family
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status import explanations
 from dnslb.decide.status.agent_views import describe_agent
-from dnslb.decide.status.endpoint_views import EndpointSnapshot
+from dnslb.decide.status.endpoint_views import EndpointSnapshot, describe_state_change
 from dnslb.decide.status.event_log import EventLog
 from dnslb.decide.status.selection_text import SelectionText, describe_exempt_cordons
-from dnslb.decide.status.vote_text import describe_state_change
 from dnslb.decide.status.zone_view import describe_unserved
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
+from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import Decision, DownAddress, LoadBalancerView, SiteCounts
-from dnslb.model.votes.health import UNKNOWN
+from dnslb.model.votes.health import DOWN, UNKNOWN
 
 _DECISIONS_KEPT_MAX = 20
 """The number of past decisions that are kept for each load balancer."""
@@ -60,9 +62,7 @@ class BalancerPresenter:
         if has_healthy_changed:
             self._log.count("living_changes")
 
-    def frozen_view(
-        self, balancer: Balancer, published: tuple[str, ...] | None, reads_zones: bool
-    ) -> LoadBalancerView:
+    def frozen_view(self, balancer: Balancer, context: EvaluationContext) -> LoadBalancerView:
         assert balancer.frozen is not None
         lb, sentence = balancer.lb, _describe_freeze(balancer.frozen)
         return LoadBalancerView(
@@ -73,31 +73,32 @@ class BalancerPresenter:
             total=sum(one.endpoints for one in balancer.health.addresses),
             disputed=(),
             desired=balancer.desired.addresses,
-            published=published,
+            published=context.published,
             rule="frozen",
             sentence=sentence,
             explanation=sentence,
             frozen=sentence,
             history=balancer.view.history if balancer.view else (),
-            ttl=self._ttls(lb.name, reads_zones)[0] or lb.policy.ttl,
+            ttl=self._ttls(lb.name, context.reads_zones)[0] or lb.policy.ttl,
             min_published=lb.min_published_count,
             draw=tuple,
         )
 
     def view(
-        self, balancer: Balancer, result: Evaluation, votes: VoteCount, reads_zones: bool, now: Now
+        self, balancer: Balancer, result: Evaluation, context: EvaluationContext
     ) -> LoadBalancerView:
         lb, health, desired = balancer.lb, balancer.health, balancer.desired
-        published, candidates = result.inputs.published, result.states.candidates
+        votes, now, candidates = context.votes, context.now, result.states.candidates
         if 0 < lb.policy.enough <= len(balancer.healthy):
             # Once `enough` addresses are healthy, treat the others as drained, to raise no alert.
             candidates = [
                 c if c.state == "healthy" else c._replace(state="drained") for c in candidates
             ]
         healthy, total, down = _count_endpoints(health, candidates)
-        cordons = describe_exempt_cordons(lb, result.states.exempt_cordons)
+        cordons = describe_exempt_cordons(lb, result.states.exempt_cordons) if lb.cordoned else ""
         explanation = _explain(balancer, result, cordons)
-        ttl, owned_ttl, ttl_is_minimum = self._ttls(lb.name, reads_zones)
+        ttl, owned_ttl, ttl_is_minimum = self._ttls(lb.name, context.reads_zones)
+        in_use = chain(desired.addresses, context.published or ())
         view = LoadBalancerView(
             name=lb.name,
             zone=balancer.zone,
@@ -106,7 +107,7 @@ class BalancerPresenter:
             total=total,
             disputed=_disputed_endpoints(health, votes),
             desired=desired.addresses,
-            published=published,
+            published=context.published,
             rule=desired.rule,
             sentence=describe_unserved(balancer.unserved) if balancer.unserved else explanation,
             explanation=explanation,
@@ -114,8 +115,8 @@ class BalancerPresenter:
             history=_decision_history(balancer, explanation, now),
             ttl=ttl or lb.policy.ttl,
             min_published=lb.min_published_count,
-            draw=EndpointSnapshot(balancer, result.states, votes, now).views,
-            families_lost=_families_lost(candidates, desired.addresses, published) if down else (),
+            draw=EndpointSnapshot(balancer, result.states, context).views,
+            families_lost=_families_lost(candidates, in_use) if down else (),
             ignored_cordons=cordons,
             awaited=desired.awaited if result.is_replacement_overdue else (),
             unserved=bool(balancer.unserved),
@@ -124,24 +125,16 @@ class BalancerPresenter:
             is_new=result.is_new,
             sources=tuple([source.place for source in lb.sources]),
             dead=sum([one.endpoints for one in down]),
-            sites=_count_by_site(lb.sites, candidates),
+            sites=_count_by_site(lb.sites, candidates) if lb.sites else {},
             deaths=tuple(down),
-            down_since=health.down_since(),
+            down_since=health.down_since() if DOWN in health.states else {},
             failure=_describe_failure(health, down[0].address, votes) if down else "",
-            overridden_up=tuple(
-                (address, override)
-                for address, override in balancer.overrides.active.items()
-                if result.overall == "down" and health.dampers[address].state == "up"
-            ),
-            flapping=_flapping(health, now),
+            overridden_up=_overridden_up(balancer) if result.overall == "down" else (),
+            flapping=_flapping(health, now) if balancer.has_flap_history else (),
         )
-        for position, is_whole_address in result.health_changes:
+        for position, is_whole in result.health_changes:
             endpoint, index = lb.endpoints[position], health.indexes[position]
-            name = (
-                endpoint_name(endpoint.address)
-                if is_whole_address
-                else lb.display_names[endpoint.id]
-            )
+            name = endpoint_name(endpoint.address) if is_whole else lb.display_names[endpoint.id]
             text = describe_state_change(votes.verdict(index), index, votes.details)
             self._health_changes.append((lb.name, f"{name}: {text}"))
         return view
@@ -197,7 +190,7 @@ def _count_by_site(
 ) -> Mapping[str, SiteCounts]:
     """Count a load balancer's addresses per site; ``sites`` maps addresses to their sites."""
     found: dict[str, SiteCounts] = {}
-    for c in candidates if sites else ():
+    for c in candidates:
         if (site := sites.get(c.address)) is not None:
             total, healthy, down, published = found.get(site, SiteCounts())
             healthy, down = healthy + (c.state == "healthy"), down + (c.state == "unhealthy")
@@ -206,20 +199,19 @@ def _count_by_site(
 
 
 def _families_lost(
-    candidates: Sequence[AddressCandidate],
-    desired: Collection[str],
-    published: Collection[str] | None,
+    candidates: Sequence[AddressCandidate], in_use: Iterable[str]
 ) -> tuple[str, ...]:
     """Return the address family that is missing from DNS because all its addresses are down.
 
-    The result has at most one entry, and is empty unless the other family is published.
+    The result has at most one entry, and is empty unless the other family is ``in_use``, which
+    means desired or published.
     """
     if len({rtype_of(c.address) for c in candidates}) < 2:
         return ()
     eligible = [c for c in candidates if not c.is_excluded]
     if (active := best_healthy_priority(eligible)) == float("inf"):
         active = min(c.priority for c in eligible)
-    in_dns = {rtype_of(address) for address in (*desired, *(published or ()))}
+    in_dns = {rtype_of(address) for address in in_use}
     return tuple(
         "IPv4" if rtype == "A" else "IPv6"
         for rtype, family in by_family([c for c in eligible if c.priority <= active]).items()
@@ -250,3 +242,8 @@ def _describe_failure(health: BalancerHealth, address: str, votes: VoteCount) ->
 def _flapping(health: BalancerHealth, now: Now) -> tuple[tuple[str, int], ...]:
     dampers = health.dampers.items()
     return tuple([(a, n) for a, one in dampers if one.flaps and (n := one.flap_count(now.mono))])
+
+
+def _overridden_up(balancer: Balancer) -> tuple[tuple[str, Override], ...]:
+    overrides = balancer.overrides.active.items()
+    return tuple((a, override) for a, override in overrides if balancer.dampers[a].state == "up")

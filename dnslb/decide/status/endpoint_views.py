@@ -1,4 +1,4 @@
-"""Builds the views of a load balancer's endpoints, on demand.
+"""Builds the views of a load balancer's endpoints, and describes the agents' votes on them.
 
 When thousands of load balancers change at once, few are ever displayed. So an evaluation only takes
 a snapshot, from which `EndpointSnapshot.views` builds the views and their sentences later.
@@ -8,16 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
+from sys import intern
 from typing import Literal, NamedTuple
 
+from dnslb.api.text import plural
 from dnslb.decide.health.addresses import worst_position
-from dnslb.decide.health.votes import VoteCount
+from dnslb.decide.health.votes import VoteDetails
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.candidates import AddressStates
-from dnslb.decide.status.vote_text import describe_endpoint
+from dnslb.decide.selection.context import EvaluationContext
+from dnslb.decide.status.explanations import NO_MAJORITY, describe_override
 from dnslb.model.balancers.auto_checks import client_url, is_options_check
 from dnslb.model.balancers.loadbalancer import Endpoint
-from dnslb.model.current_time import Now
+from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PROTOCOLS
 from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import EndpointView
 from dnslb.model.votes.health import Verdict
@@ -31,6 +34,8 @@ _COUNTS_AS: Mapping[str, _CountsAs] = {
     "forced-down": "dead",
 }
 """The control API's name for each `AddressState`."""
+_BAD_RESPONSES = frozenset({"status", "external-redirect", "no-match", "default-page"})
+"""The kinds of failed HTTP checks that may depend on the requested path."""
 
 
 class _AddressStatus(NamedTuple):
@@ -55,21 +60,21 @@ class EndpointSnapshot:
     """The data for the endpoint views of one evaluation, unaffected by later evaluations."""
 
     def __init__(
-        self, balancer: Balancer, states: AddressStates, votes: VoteCount, now: Now
+        self, balancer: Balancer, states: AddressStates, context: EvaluationContext
     ) -> None:
         lb, health, desired = balancer.lb, balancer.health, frozenset(balancer.desired.addresses)
         self._lb = lb
         self._indexes, self._states, self._since = health.indexes, health.states, health.since_wall
-        self._votes, self._overrides = votes, states.overrides
+        self._votes, self._overrides = context.votes, states.overrides
         self._addresses: dict[str, _AddressStatus] = {}
         for one, c in zip(health.addresses, states.candidates, strict=True):
             damper, is_healthy = one.damper, c.state == "healthy"
-            waiting_s = damper.required_duration_s(lb.policy, now.mono)
+            waiting_s = damper.required_duration_s(lb.policy, context.now.mono)
             awaits_failback = c.address in balancer.awaiting_failback
             self._addresses[c.address] = _shared_address_status(
                 "living" if awaits_failback else _COUNTS_AS[c.state],
                 c.published,
-                damper.flap_count(now.mono) if damper.flaps else 0,
+                damper.flap_count(context.now.mono) if damper.flaps else 0,
                 waiting_s,
                 None if waiting_s is None else damper.since_wall + waiting_s,
                 awaits_failback,
@@ -88,7 +93,7 @@ class EndpointSnapshot:
 
     def _view(self, positions: Sequence[int], is_detected: bool) -> EndpointView:
         """Build the view of one endpoint, from the first of its checks that has the worst state."""
-        position = worst_position(self._states, positions) if len(positions) > 1 else positions[0]
+        position = worst_position(self._states, positions)
         endpoint = self._lb.endpoints[positions[0]]
         index, address = self._indexes[position], self._addresses[endpoint.address]
         override = self._overrides[position] if self._overrides else None
@@ -116,11 +121,17 @@ class EndpointSnapshot:
     def _describe(
         self, endpoint: Endpoint, index: int, address: _AddressStatus, override: Override | None
     ) -> tuple[Verdict, str]:
-        """Return an endpoint's health state, and text that also says how its address is treated."""
+        """Return an endpoint's health state, and text that also says how its address is treated.
+
+        The text contains no ages, so it changes only when the state does.
+        """
         lb, verdict = self._lb, self._votes.verdict(index)
-        text = describe_endpoint(
-            verdict, index, self._votes.details, override, address.waiting_s, address.flaps
-        )
+        text = _describe_votes(verdict, index, self._votes.details)
+        if override is not None:
+            whose = f"its site {override.site} is " if override.site else ""
+            text = f"{whose}{describe_override(override)}; {text}"
+        elif address.waiting_s is not None:
+            text += _describe_delay(verdict, address.waiting_s, address.flaps)
         if verdict.state == "down" and endpoint.address in lb.visits.unseen:
             verdict = verdict._replace(state="unknown")
             text += "; its health counts as unknown until it passes an auto-detected check"
@@ -136,3 +147,80 @@ class EndpointSnapshot:
         elif verdict.state == "up" and address.standby_priority is not None:
             text = f"standby (priority {address.standby_priority}); {text}"
         return verdict, text
+
+
+def _describe_votes(verdict: Verdict, index: int, vote_details: VoteDetails) -> str:
+    """Describe the agents' votes, e.g. ``2 of 3 agents report down (connection refused)``.
+
+    With a single agent there is no voting, so the text describes the health check itself.
+    """
+    total = verdict.ups + verdict.downs + verdict.unknowns
+    if total == 0:
+        return f"{NO_MAJORITY} there are no agents"
+    if verdict.state == "up":
+        if total == 1:
+            return "health check passed"
+        return intern(f"{verdict.ups} of {total} agents report up")
+    if verdict.state == "down":
+        text = (
+            f"{verdict.downs} of {total} agents report down" if total > 1 else "health check failed"
+        )
+        message = _describe_failure(vote_details, index)
+        if "(" in message:  # Avoid nested parentheses.
+            return f"{text}: {message}"
+        return f"{text} ({message})" if message else text
+    if not (verdict.ups or verdict.downs) and (reason := vote_details.why_inconclusive(index)):
+        return f"{NO_MAJORITY} the check was inconclusive: {reason.detail}"
+    if total == 1:
+        return f"{NO_MAJORITY} the agent has no usable check result"
+    return f"{NO_MAJORITY} {_describe_missing_majority(verdict, total // 2 + 1)}"
+
+
+def describe_state_change(verdict: Verdict, index: int, vote_details: VoteDetails) -> str:
+    """Describe an endpoint's new health state for an event, e.g. ``up (2 of 3 agents agree)``.
+
+    The event is logged as soon as there is a majority, so it leads with the result, not the count.
+    """
+    total = verdict.ups + verdict.downs + verdict.unknowns
+    if total <= 1 or verdict.state == "unknown":
+        return _describe_votes(verdict, index, vote_details)
+    if verdict.state == "up":
+        return intern(f"up ({verdict.ups} of {total} agents agree)")
+    text = f"down ({verdict.downs} of {total} agents agree)"
+    message = _describe_failure(vote_details, index)
+    return f"{text}: {message}" if message else text
+
+
+def _describe_missing_majority(verdict: Verdict, needed: int) -> str:
+    """Say why votes fall short of the ``needed`` majority: a disagreement, or too few results."""
+    if verdict.ups and verdict.downs:
+        return f"the agents disagree ({verdict.ups} up, {verdict.downs} down; {needed} must agree)"
+    if not (results := verdict.ups or verdict.downs):
+        return "no agent has a usable check result"
+    have = "1 agent has" if results == 1 else f"{results} agents have"
+    return (
+        f"only {have} a check result ({'up' if verdict.ups else 'down'}) and {needed} are required"
+    )
+
+
+def _describe_failure(vote_details: VoteDetails, index: int) -> str:
+    """Return why a check failed, with the requested path if the endpoint's URL does not show it."""
+    if (reason := vote_details.why_down(index)) is None:
+        return ""
+    # An agent adds its diagnosis, which names the path, only some time after the first failure.
+    is_explained = reason.detail or reason.redirected_to
+    if is_explained or reason.kind not in _BAD_RESPONSES:
+        return str(reason)
+    monitor = vote_details.monitors.monitors[index]
+    if monitor.path or monitor.protocol not in HTTP_PROTOCOLS:
+        return str(reason)
+    link = " for the default path" if reason.kind == "status" else "; dnslb requested"
+    return f"{reason}{link} {DEFAULT_PATH}"
+
+
+def _describe_delay(verdict: Verdict, waiting_s: float, flaps: int) -> str:
+    """Return a clause on how long a new health state must last before it takes effect."""
+    if verdict.state != "up":
+        return f"; counts as failed if it stays down for {waiting_s:g} s"
+    note = f" ({plural(flaps, 'recent flap')})" if flaps else ""
+    return f"; counts as healthy if it stays up for {waiting_s:g} s{note}"

@@ -8,6 +8,7 @@ from dnslb.api.text import is_or_are, join_limited
 from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.cordons import CordonExemption
+from dnslb.decide.selection.desired import preferred_target
 from dnslb.decide.selection.first_publication import PRIMARY_WAIT_S
 from dnslb.decide.selection.inputs import AddressCandidate, SelectionInput
 from dnslb.decide.selection.result import DesiredAddresses, SelectionReason, Why
@@ -68,9 +69,8 @@ class SelectionText:
         self, lb: SelectionInput, desired: DesiredAddresses, unchecked: Collection[str] = ()
     ) -> None:
         self._lb, self._desired, self._unchecked = lb, desired, unchecked
-        self._noun, self._nouns = (
-            ("target", "targets") if lb.policy.is_cname else ("address", "addresses")
-        )
+        self._noun = "target" if lb.policy.is_cname else "address"
+        self._nouns = "targets" if lb.policy.is_cname else "addresses"
 
     def sentence(self) -> str:
         """Return the explanation, with one clause for each reason."""
@@ -98,11 +98,8 @@ class SelectionText:
                     f"{join_limited(list(subjects))} (no longer configured) {_stay(subjects)} in "
                     f"DNS until {_awaited(self._desired.awaited, list(sources))}"
                 )
-            case Why.ALL_DOWN_POLICY:
-                effect = _ALL_DOWN_EFFECTS[policy.when_all_down]
-                return f"{self._counts()}, so {effect} (when-all-down = {policy.when_all_down})"
-            case Why.ALL_DOWN_KEPT | Why.REPUBLISHED | Why.REPUBLISHED_OVER_STANDBY:
-                return self._all_down_kept(why, subjects)
+            case Why.ALL_DOWN_POLICY | Why.REPUBLISHED | Why.REPUBLISHED_OVER_STANDBY:
+                return self._all_down(why, subjects)
             case Why.SIZE_LIMIT:
                 more = "address is" if len(subjects) == 1 else "addresses are"
                 return (
@@ -110,7 +107,7 @@ class SelectionText:
                     f"{ADDRESSES_MAX} addresses of each IP version for a name"
                 )
             case Why.BEST_TARGET:
-                best = next(c for c in self._lb.serving if c.address in subjects)
+                best = preferred_target(self._lb)
                 return f"{self._counts()}; {best.address.removesuffix('.')} {self._target(best)}"
             case Why.AWAITING_TARGET:
                 return (
@@ -230,13 +227,15 @@ class SelectionText:
             return if_all
         return _stay_in_dns(staying) if staying else ""
 
-    def _all_down_kept(self, why: Why, subjects: Collection[str]) -> str:
-        """Explain what is kept or published again while all addresses are down."""
+    def _all_down(self, why: Why, subjects: Collection[str]) -> str:
+        """Explain what is published while all addresses are down."""
         policy, published, head = self._lb.policy, self._lb.published, self._counts()
-        if policy.when_all_down == "fallback":
+        if policy.when_all_down == "fallback" and not policy.fallback:
             head += f", and the fallback {join_limited(policy.fallback_names)} has no known address"
         listed = f"{join_limited(sorted(subjects), 3)} {is_or_are(subjects)}"
-        if why is Why.REPUBLISHED:
+        if self._desired.rule != "keep":
+            effect = f", so {_ALL_DOWN_EFFECTS[self._desired.rule]}"
+        elif why is Why.REPUBLISHED:
             effect = f", so {listed} added back as a last resort"
         elif why is Why.REPUBLISHED_OVER_STANDBY:
             effect = f", so {listed} added back as a last resort, in place of the standby"

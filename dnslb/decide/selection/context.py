@@ -1,0 +1,36 @@
+"""The surroundings of one evaluation of a load balancer: votes, overrides, DNS and the time."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from dnslb.decide.guard.total_outages import OutageTracker
+from dnslb.decide.health.votes import VoteCount
+from dnslb.model.current_time import Now
+from dnslb.model.operator_commands import OperatorState
+
+
+@dataclass(slots=True)
+class EvaluationContext:
+    """What an evaluation reads, and when its result may change without a new event."""
+
+    votes: VoteCount
+    operator: OperatorState
+    outages: OutageTracker
+    published: tuple[str, ...] | None
+    """The addresses in DNS; None if they have never been read."""
+    owned: Collection[str]
+    """The addresses that dnslb last wrote or adopted."""
+    empty_sources: Collection[str]
+    """`OwnedRRset.empty_sources` for this name."""
+    reads_zones: bool
+    """Whether this instance reads the zones itself, as the leader and a dry run do."""
+    now: Now
+    due_mono: float = math.inf
+
+    def evaluate_at(self, mono: float) -> None:
+        """Schedule another evaluation, unless ``mono`` has passed or one is due earlier."""
+        if self.now.mono < mono < self.due_mono:
+            self.due_mono = mono
