@@ -13,6 +13,7 @@ import trio
 
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title, has_change_id
+from dnslb.api.text import plural
 from dnslb.daemon.alerting.labels import label_of, with_shown_subject
 from dnslb.daemon.alerting.log_fields import AlertSubjects
 from dnslb.daemon.alerting.log_resolution import find_successor, missing_evidence, why_still_true
@@ -23,7 +24,6 @@ from dnslb.daemon.alerting.log_throttle import (
     AlertKey,
     Backlog,
 )
-from dnslb.decide.status.explanations import plural
 from dnslb.model.views.status import MORE, Severity, Status, StatusAlert
 from dnslb.net.clock import next_tick
 

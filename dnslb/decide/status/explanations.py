@@ -9,7 +9,7 @@ import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from dnslb.api.text import join_limited, plural as plural  # noqa: PLC0414
+from dnslb.api.text import join_limited
 from dnslb.model.dns.records import ServerLag, serial_distance
 from dnslb.model.operator_commands import Cordon, Override, Pause
 
