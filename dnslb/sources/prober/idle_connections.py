@@ -24,6 +24,7 @@ import resource
 import select
 import socket
 from collections.abc import Callable, Container
+from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
 from dnslb.model.checks.monitor import Monitor
@@ -92,99 +93,65 @@ def default_held_max() -> int:
     return HELD_MAX if soft == resource.RLIM_INFINITY else min(soft // 4, HELD_MAX)
 
 
+@dataclass(slots=True, eq=False)
 class _ServerState(Generic[K]):
     """The idle connection to one address and port, and what is known about that server."""
 
-    __slots__ = (
-        "again",
-        "closings",
-        "dropped",
-        "failing",
-        "gave_way",
-        "held_at",
-        "key",
-        "rests_until",
-        "shares",
-        "sock",
-        "took_s",
-    )
+    sock: socket.socket | None = None
+    gave_way: socket.socket | None = None
+    """The last idle connection that was closed because a check was slow or failed."""
+    again: Monitor | None = None
+    """The monitor whose check is being retried without an idle connection.
 
-    def __init__(self) -> None:
-        self.sock: socket.socket | None = None
-        # The last idle connection that was closed because a check was slow or failed.
-        self.gave_way: socket.socket | None = None
-        # The monitor whose check is being retried without an idle connection. No idle connection is
-        # kept until that retry ends.
-        self.again: Monitor | None = None
-        # The monitors whose latest check failed.
-        self.failing: set[Monitor] = set()
-        # ``key`` is the check that opened the idle connection, ``held_at`` is when that check
-        # finished, and ``took_s`` is how long it took.
-        self.key: K | None = None
-        self.held_at = 0.0
-        self.took_s = 0.0
-        self.dropped = 0
-        # Whether the server has answered another check while an idle connection was open.
-        self.shares = False
-        # The number of recent times that the server, while healthy, closed an idle connection or
-        # delayed a check.
-        self.closings = 0.0
-        # The end of the back-off, during which no idle connection is kept.
-        self.rests_until = 0.0
+    No idle connection is kept until that retry ends.
+    """
+    failing: set[Monitor] = field(default_factory=set)
+    """The monitors whose latest check failed."""
+    key: K | None = None
+    """The check that opened the idle connection."""
+    held_at: float = 0.0
+    """When that check finished."""
+    took_s: float = 0.0
+    """How long that check took."""
+    dropped: int = 0
+    """How many bytes have been discarded from the idle connection."""
+    shares: bool = False
+    """Whether the server has answered another check while an idle connection was open."""
+    closings: float = 0.0
+    """How often the server, while healthy, recently closed an idle connection or delayed a check.
+    """
+    rests_until: float = 0.0
+    """The end of the back-off, during which no idle connection is kept."""
 
 
+@dataclass(slots=True, eq=False)
 class TrackedRequest(Generic[K]):
     """One request of a health check, and how it interacts with the idle connection to the same
     server.
     """
 
-    __slots__ = (
-        "began_at",
-        "beside",
-        "delayed_s",
-        "has_ended",
-        "is_again",
-        "is_delayed",
-        "is_trial",
-        "keeps",
-        "monitor",
-        "place",
-        "spare_s",
-        "state",
-        "taken",
-    )
-
-    def __init__(
-        self,
-        monitor: Monitor,
-        place: Place,
-        state: _ServerState[K],
-        keeps: bool,
-        now: float,
-        spare_s: float,
-    ) -> None:
-        self.monitor = monitor
-        self.place = place
-        self.state = state
-        # Whether this request's connection should become the idle connection.
-        self.keeps = keeps
-        self.began_at = now
-        # The idle connection that was open when the request began.
-        self.beside = state.sock
-        # Whether this retries a check that failed while an idle connection was open.
-        self.is_again = state.again is not None and state.again == monitor
-        self.has_ended = False
-        # ``is_delayed``: the request is held up by dnslb itself, not by the server. ``is_trial``:
-        # the request tests whether the server still responds while the idle connection is open.
-        self.is_delayed = self.is_trial = False
-        # How long the request was delayed because dnslb itself was busy.
-        self.delayed_s = 0.0
-        # Extra time that this request gets, once, if dnslb's event loop stalls. The stall then does
-        # not make the request count as slow.
-        self.spare_s = spare_s
-        # The extra connections that this request opened to test whether the server has spare
-        # capacity.
-        self.taken: list[socket.socket] = []
+    monitor: Monitor
+    place: Place
+    state: _ServerState[K]
+    keeps: bool
+    """Whether this request's connection should become the idle connection."""
+    began_at: float
+    spare_s: float
+    """Extra time that this request gets, once, so that an event loop stall does not make it slow.
+    """
+    beside: socket.socket | None
+    """The idle connection that was open when the request began."""
+    is_again: bool
+    """Whether this retries a check that failed while an idle connection was open."""
+    has_ended: bool = False
+    is_delayed: bool = False
+    """Whether the request is held up by dnslb itself, not by the server."""
+    delayed_s: float = 0.0
+    """How long the request was delayed because dnslb itself was busy."""
+    is_trial: bool = False
+    """Whether the request tests that the server responds while the idle connection is open."""
+    taken: list[socket.socket] = field(default_factory=list)
+    """The extra connections that were opened to test whether the server has spare capacity."""
 
     @property
     def has_made_room(self) -> bool:
@@ -263,9 +230,9 @@ class IdleConnections(Generic[K]):
             if monitor.hold:
                 self._states[place] = state
         spare_s = min(PATIENCE_S, monitor.timeout_s / 4)
-        visit = TrackedRequest(
-            monitor, place, state, self._is_wanted(state, key, monitor, now), now, spare_s
-        )
+        keeps = self._is_wanted(state, key, monitor, now)
+        is_again = state.again is not None and state.again == monitor
+        visit = TrackedRequest(monitor, place, state, keeps, now, spare_s, state.sock, is_again)
         if state.sock is not None:
             patience_s = max(PATIENCE_S if state.shares else TRIAL_S, 2 * state.took_s)
             patience_s = min(patience_s, monitor.timeout_s / 2)

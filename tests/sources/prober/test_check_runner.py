@@ -179,7 +179,7 @@ async def test_cancelled_http_check_yields_no_result() -> None:
             cancel(flights.pop())
             assert checker.collect() == []
             assert descriptors() == before
-        assert checker._ended == []
+        assert checker.ended == []
 
 
 async def test_http_check_is_cancelled_while_it_waits_for_a_response() -> None:
@@ -223,7 +223,7 @@ async def test_full_epoll_set_yields_unknown_instead_of_down(
         async with checking() as (checker, _):
             before = descriptors()
             with monkeypatch.context() as patch:
-                patch.setattr(checker, "_epoll", Full())
+                patch.setattr(checker, "epoll", Full())
                 result = checker.start("a", monitor("tcp", port))
             assert isinstance(result, CheckResult)
             assert result.healthy is None
