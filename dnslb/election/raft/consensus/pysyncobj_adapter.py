@@ -7,10 +7,18 @@ lists the defects and workarounds.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
+from types import ModuleType
 from typing import Any, Protocol
+
+# ruff: noqa: E402
+# pysyncobj's encryption belongs to its unused network code, and would load `cryptography` (6 MB).
+_no_encryption = ModuleType("pysyncobj.encryptor")
+vars(_no_encryption).update(HAS_CRYPTO=False, getEncryptor=None)
+sys.modules.setdefault(_no_encryption.__name__, _no_encryption)
 
 from pysyncobj import syncobj
 from pysyncobj.config import SyncObjConf

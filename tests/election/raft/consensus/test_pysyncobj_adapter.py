@@ -7,6 +7,8 @@ a newer pysyncobj, that one has mended it.
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 import threading
 from typing import Any
 
@@ -180,3 +182,9 @@ def test_upstream_17_crashes_on_a_reply_from_an_unknown_member() -> None:
         bare.transport.receive(
             "z", type="next_node_idx", next_node_idx=2, reset=False, success=True
         )
+
+
+def test_adapter_does_not_load_the_cryptography_library() -> None:
+    module = "dnslb.election.raft.consensus.pysyncobj_adapter"
+    script = f"import sys, {module}; print('cryptography' in sys.modules)"
+    assert subprocess.check_output([sys.executable, "-c", script], text=True) == "False\n"
