@@ -77,6 +77,12 @@ def next_tick(period_s: float) -> float:
     return math.floor(mono_s() / step_s + 1.000_001) * step_s
 
 
+def move_deadline(scope: trio.CancelScope, at: float, within_s: float = 0.000_1) -> None:
+    """Set the deadline of ``scope``, which is slow, unless it is already that close to ``at``."""
+    if abs(at - scope.deadline) > within_s:  # False if both are infinite.
+        scope.deadline = at
+
+
 def boot_s() -> float:
     """Return the seconds since boot, including time spent suspended if the system supports that."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
@@ -170,12 +176,10 @@ class StallDetector(trio.abc.Instrument):
         self._late_s = max(self._late_s, now - self._due_at)
         if self._late_s > self._limit_s:
             self._noticed.set()
-            return
-        self._late_s = 0.0
-        # Moving a deadline is slow, so do it only once for the iterations that follow one wakeup.
-        due_at = mono_s() + self.period_s
-        if abs(due_at - self._sleep_scope.deadline) > self.period_s / 8:
-            self._sleep_scope.deadline = due_at
+        else:
+            self._late_s = 0.0
+            # The iterations that follow one wakeup need not each move the deadline.
+            move_deadline(self._sleep_scope, mono_s() + self.period_s, self.period_s / 8)
 
 
 class ChangeThrottle:

@@ -18,6 +18,7 @@ from dnslb.election.raft.node import RaftNode
 from dnslb.election.resignation_backoff import ResignationBackoff
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.net.clock import move_deadline
 from dnslb.ports import PublishLease
 
 CATCH_UP_S = 2.0
@@ -125,7 +126,7 @@ class RaftElector:
                 due_boot = span.ends_at
             elif now.boot < span.begins_at:
                 due_boot = span.begins_at
-        self._sleep_scope.deadline = min(now.mono + (due_boot - now.boot), self._step_down_at)
+        move_deadline(self._sleep_scope, min(now.mono + (due_boot - now.boot), self._step_down_at))
         return lease
 
     def _token(self, member: RaftMember) -> FencingToken:

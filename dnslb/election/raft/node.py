@@ -47,7 +47,7 @@ from dnslb.election.raft.network.transport import (
 from dnslb.election.resignation_backoff import was_clock_set
 from dnslb.errors import CommandRefused, StoreError
 from dnslb.model.current_time import Now
-from dnslb.net.clock import Clock
+from dnslb.net.clock import Clock, move_deadline
 
 TICK_DELAY_S = 0.001
 """Ticks are delayed by this much, because pysyncobj acts only once a deadline has passed."""
@@ -165,7 +165,7 @@ class RaftNode:
 
     def _schedule_tick(self) -> None:
         due, latest = self.member.deadline() + TICK_DELAY_S, self._last.mono + IDLE_S_MAX
-        self._sleep_scope.deadline = min(due, latest)
+        move_deadline(self._sleep_scope, min(due, latest))
 
     def _now(self) -> Now:
         """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""

@@ -15,18 +15,23 @@ import trio
 class DirectStream(trio.abc.Stream):
     """Wraps a `trio.SocketStream`, and leaves everything but the fast path to it.
 
-    Unlike other streams, `send_all` is not a checkpoint unless it must wait, and socket errors may
-    be raised as OSError.
+    Unlike other streams, `send_all` is not a checkpoint unless it must wait, and `receive_some`
+    may raise OSError.
     """
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
 
+    def send_nowait(self, data: bytes | bytearray | memoryview) -> int:
+        """Send what the socket accepts now, and return its length; `send_all` reports any error."""
+        try:
+            return os.write(self._stream.socket.fileno(), data)
+        except OSError:
+            return 0
+
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        with suppress(BlockingIOError):
-            data = data[os.write(self._stream.socket.fileno(), data) :]
-        if data:
-            await self._stream.send_all(data)
+        if rest := data[self.send_nowait(data) :]:
+            await self._stream.send_all(rest)
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         if (sock := self._stream.socket).fileno() >= 0:

@@ -32,7 +32,7 @@ from dnslb.election.raft.consensus.messages import (
     from_bytes,
     to_bytes,
 )
-from dnslb.election.raft.network.direct_stream import with_direct_io
+from dnslb.election.raft.network.direct_stream import DirectStream, with_direct_io
 from dnslb.election.raft.network.handshake import (
     BROKEN_STREAM,
     CLONE_CHECK_S,
@@ -129,8 +129,10 @@ def accept_any_peer(_: trio.abc.Stream, __: str) -> str | None:
 class _PeerStream:
     """The active connection to one peer, with its send queue and the peer's run id."""
 
-    def __init__(self, run: str) -> None:
+    def __init__(self, stream: trio.abc.Stream, run: str) -> None:
+        self.stream = stream
         self.run = run
+        self.is_writing = False
         self.scope = trio.CancelScope()
         self.over = trio.Event()
         self.queue: deque[bytes] = deque()
@@ -138,25 +140,35 @@ class _PeerStream:
         self.filled = trio.Event()
 
     def put(self, data: bytes) -> None:
+        if isinstance(self.stream, DirectStream) and not (self.is_writing or self.over.is_set()):
+            # Nothing is ahead of this frame, so do not wake the writer unless the socket is full.
+            data = data[self.stream.send_nowait(data) :]
+            if not data:
+                return
         if len(self.queue) >= QUEUE_FRAMES_MAX or self.queued_bytes + len(data) > QUEUE_BYTES_MAX:
             self.end()
             return
         self.queue.append(data)
         self.queued_bytes += len(data)
+        self.is_writing = True
         self.filled.set()
 
     def end(self) -> None:
         self.over.set()
         self.scope.cancel()
 
-    async def write_to(self, stream: trio.abc.Stream) -> None:
-        while True:
-            await self.filled.wait()
-            data = b"".join(self.queue)
-            self.queue.clear()
-            self.queued_bytes = 0
-            self.filled = trio.Event()
-            await stream.send_all(data)
+    async def write(self) -> None:
+        """Send the queued frames until the connection breaks."""
+        with suppress(*BROKEN_STREAM):
+            while True:
+                await self.filled.wait()
+                data = b"".join(self.queue)
+                self.queue.clear()
+                self.queued_bytes = 0
+                self.filled = trio.Event()
+                await self.stream.send_all(data)
+                self.is_writing = bool(self.queue)
+        self.end()
 
 
 class Transport:
@@ -425,7 +437,8 @@ class Transport:
             # This member joined a different cluster during the handshake.
             await _close(stream)
             return
-        peer, live, stream = hello.id, _PeerStream(run), with_direct_io(stream)
+        stream = with_direct_io(stream)
+        peer, live = hello.id, _PeerStream(stream, run)
         older = self._streams.pop(peer, None)
         if older is not None:
             older.end()
@@ -437,7 +450,7 @@ class Transport:
             self._handler.connected(peer, hello, run)
             with live.scope:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._write, live, stream)
+                    nursery.start_soon(live.write)
                     await self._read_messages(live, stream, reader, peer)
                     nursery.cancel_scope.cancel()
         finally:
@@ -454,11 +467,6 @@ class Transport:
         unknown = [peer for peer in self._streams if known.find(peer) is None]
         for peer in unknown[:-UNKNOWN_PEERS_MAX]:
             self._streams[peer].end()
-
-    async def _write(self, live: _PeerStream, stream: trio.abc.Stream) -> None:
-        with suppress(*BROKEN_STREAM):
-            await live.write_to(stream)
-        live.end()
 
     async def _read_messages(
         self, live: _PeerStream, stream: trio.abc.Stream, reader: FrameReader, peer: str

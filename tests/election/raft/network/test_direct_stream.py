@@ -6,10 +6,11 @@ import ssl
 
 import pytest
 import trio
-from trio.testing import assert_no_checkpoints, memory_stream_pair
+from trio.testing import assert_no_checkpoints, memory_stream_pair, wait_all_tasks_blocked
 
 from dnslb.election.raft.network.direct_stream import DirectStream, with_direct_io
 from dnslb.election.raft.network.handshake import BROKEN_STREAM
+from dnslb.election.raft.network.transport import _PeerStream
 
 
 def socket_streams() -> tuple[trio.SocketStream, trio.SocketStream]:
@@ -60,3 +61,23 @@ async def test_only_real_sockets_are_wrapped_also_below_tls() -> None:
         secured = trio.SSLStream(ours, ssl.create_default_context(), server_hostname="m1")
         assert with_direct_io(secured) is secured
         assert isinstance(secured.transport_stream, DirectStream)
+
+
+async def test_frames_keep_their_order_when_some_bypass_the_send_queue() -> None:
+    ours, theirs = map(with_direct_io, socket_streams())
+    peer, sent, received = _PeerStream(ours, run=""), b"", b""
+    async with ours, theirs, trio.open_nursery() as nursery:
+        nursery.start_soon(peer.write)
+        for number in range(60):
+            data = bytes([number]) * (500_000 if number % 20 == 1 else 10)
+            peer.put(data)
+            sent += data
+            # Make room in the socket while the rest of a large frame is still waiting.
+            received += await theirs.receive_some(65536)
+        while len(received) < len(sent):
+            received += await theirs.receive_some(65536)
+        await wait_all_tasks_blocked()
+        peer.put(b"last")
+        assert not peer.queue
+        assert received + await theirs.receive_some() == sent + b"last"
+        nursery.cancel_scope.cancel()
