@@ -1,79 +1,141 @@
-"""Measures the cost of a small, idle installation, compared with a minimal checker.
+"""Measures the idle CPU and memory of dnslb beside PowerDNS, a minimal checker and another release.
 
-    python tests/bench/bench_idle.py [--seconds S]
+    python tests/bench/bench_idle.py [--baseline WHEEL]
 
-All of them check the same 66 web servers by http every second, concurrently. The figures are CPU
-time, including the kernel but not BIND. Goals: one instance 2.5 %, three members 8 % of a core.
+These are the idle rows of `tests/bench/peers`, over a longer time: all programs check the same 66
+web servers on loopback once per second, at the same time.
 """
 
 from __future__ import annotations
 
 import argparse
+import compileall
+import signal
+import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
-from contextlib import ExitStack
+import zipfile
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from tests.bench.side_by_side.command import READY_S_MAX, SITE_SIZE
-from tests.bench.side_by_side.endpoints import Server
-from tests.bench.side_by_side.programs import Bare, Cluster, Dnslb, Program, Site, Task, cpu_s
+import dnslb
+from tests.bench.side_by_side.command import (
+    Failed,
+    Round,
+    describe_machine,
+    installed,
+    positive,
+    say,
+)
+from tests.bench.side_by_side.endpoints import CLOSED
+from tests.bench.side_by_side.figures import as_text
+from tests.bench.side_by_side.programs import (
+    RUN_DNSLB,
+    Bare,
+    Cluster,
+    Dnslb,
+    PowerDns,
+    Program,
+    Task,
+)
 from tests.bench.side_by_side.watch import Watch
-from tests.system.ports import free_port
 
-SITES = 6
-SETTLE_S, SECONDS_MAX = 5.0, 90.0
+SETTLE_S = 10.0
+"""How long to let the programs finish their startup work, such as verifying the first writes."""
+
+Sample = tuple[float, float]
+"""The share of a core that a program used, and its resident memory in MB."""
 
 
-def start(stack: ExitStack, classes: Sequence[type[Program]]) -> list[Program]:
-    """Start the programs, and wait until each serves all addresses."""
-    directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dnslb-rest-")))
-    sites = [
-        Site(f"site{n}.example", [f"127.0.1.{n * SITE_SIZE + i + 1}" for i in range(SITE_SIZE)])
-        for n in range(SITES)
+def baselines(wheel: Path, directory: Path) -> Iterator[type[Program]]:
+    """Unpack a wheel of dnslb, and yield its single instance and its cluster."""
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(directory)
+    compileall.compile_dir(directory, quiet=1)
+    script = f"import sys; sys.path.insert(0, {str(directory)!r}); {RUN_DNSLB}"
+    for current in (Dnslb, Cluster):
+        yield type("Baseline", (current,), {"title": baseline_title(current), "script": script})
+
+
+def baseline_title(current: type[Program]) -> str:
+    return f"{current.title} (baseline)"
+
+
+def run_round(classes: Sequence[type[Program]], seconds: float) -> list[Sample]:
+    """Start all programs, and return what each uses while nothing fails and nobody queries."""
+    with tempfile.TemporaryDirectory(prefix="dnslb-idle-") as name, ExitStack() as stack:
+        servers = Round(stack, [CLOSED] * 3, None, seed=0)
+        task = Task(servers.sites, servers.port, interval_s=1)
+        programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(classes)]
+        for program in programs:
+            stack.callback(program.stop)
+            program.start()
+        with closing(Watch(programs, servers.sites)) as watch:
+            servers.wait_until_ready(watch, programs)
+        time.sleep(SETTLE_S)
+        before = [program.cpu_s for program in programs]
+        time.sleep(seconds)
+        for program in programs:
+            if program.has_ended:
+                raise Failed(program, "exited during the measurement")
+        return [
+            ((program.cpu_s - used_s) / seconds, program.resident_mb)
+            for program, used_s in zip(programs, before, strict=True)
+        ]
+
+
+def report(samples: dict[str, Sequence[Sample]]) -> str:
+    """Return a table of the means, followed by dnslb's CPU use relative to the others."""
+    cores = {title: statistics.mean(c for c, _ in found) for title, found in samples.items()}
+    table = [["", "% of a core", "in each round", "memory"]]
+    for title, found in samples.items():
+        each = ", ".join(f"{used * 100:.2f}" for used, _ in found)
+        memory_mb = statistics.mean(mb for _, mb in found)
+        table.append([title, f"{cores[title] * 100:.2f}", each, f"{memory_mb:.1f} MB"])
+    pairs = [(Dnslb.title, PowerDns.title)]
+    pairs += [(current.title, baseline_title(current)) for current in (Dnslb, Cluster)]
+    ratios = [
+        f"{ours} uses {cores[ours] / cores[theirs]:.2f} × the CPU of {theirs}."
+        for ours, theirs in pairs
+        if {ours, theirs} <= cores.keys()
     ]
-    task = Task(sites, free_port(), 1)
-    for site in sites:
-        server = Server(task.port, site.addresses)
-        stack.callback(server.end)
-        server.tell("open")
-    programs = [one(directory / str(number), task) for number, one in enumerate(classes)]
-    for program in programs:
-        stack.callback(program.stop)
-        program.start()
-    watch = Watch(programs, sites)
-    stack.callback(watch.close)
-
-    def is_ready() -> bool:
-        return all(len(one.shown or ()) == SITE_SIZE for each in watch.observers for one in each)
-
-    watch.run(READY_S_MAX, until=is_ready)
-    if not is_ready():
-        raise SystemExit("\n".join(["not all addresses are answered", *(p.log for p in programs)]))
-    return programs
-
-
-def cores(programs: Sequence[Program], seconds: float) -> list[list[float]]:
-    """Return the share of a core that each process uses, except `named`."""
-    pids = [program.pids[isinstance(program, Dnslb) :] for program in programs]
-    time.sleep(SETTLE_S)
-    before = {pid: cpu_s(pid) for each in pids for pid in each}
-    time.sleep(seconds)
-    return [[(cpu_s(pid) - before[pid]) / seconds for pid in each] for each in pids]
+    return "\n".join([as_text(table), "", *ratios])
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=30.0)
-    seconds = min(parser.parse_args().seconds, SECONDS_MAX)
-    with ExitStack() as stack:
-        found = cores(start(stack, (Bare, Dnslb, Cluster)), seconds)
-    for title, each in zip(("bare checker", "one instance", "three members"), found, strict=True):
-        parts = f"  ({' + '.join(f'{one:.1%}' for one in each)})" if len(each) > 1 else ""
-        print(f"{title:14} {sum(each):6.2%} of a core  {sum(each) / sum(found[0]):4.1f} ×{parts}")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--baseline", type=Path, metavar="WHEEL", help="another release of dnslb")
+    parser.add_argument("--rounds", type=positive, default=3, help="fresh starts (default 3)")
+    parser.add_argument(
+        "--seconds", type=int, default=45, help="to measure in each round (default 45)"
+    )
+    wanted = parser.parse_args()
+    if not 1 <= wanted.seconds <= 600:
+        parser.error("--seconds must be between 1 and 600")
+    if wanted.baseline and not zipfile.is_zipfile(wanted.baseline):
+        parser.error(f"{wanted.baseline} is not a wheel")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    classes, versions, notes = installed([Dnslb, Cluster, PowerDns])
+    if Dnslb not in classes:
+        raise SystemExit("\n".join(notes))
+    classes.append(Bare)
+    # Compiling at startup would add to the memory; an installed package is compiled too.
+    compileall.compile_dir(Path(dnslb.__file__).parent, quiet=1)
+    rounds = []
+    with tempfile.TemporaryDirectory(prefix="dnslb-baseline-") as name:
+        classes += baselines(wanted.baseline, Path(name)) if wanted.baseline else ()
+        for number in range(wanted.rounds):
+            say(f"round {number + 1} of {wanted.rounds}")
+            try:
+                rounds.append(run_round(classes, wanted.seconds))
+            except Failed as failure:
+                raise SystemExit(f"{failure}:\n{failure.log}") from None
+    print(f"{describe_machine()}. {'; '.join(versions)}.", *notes, "", sep="\n")
+    print(report({c.title: [found[n] for found in rounds] for n, c in enumerate(classes)}))
 
 
 if __name__ == "__main__":
