@@ -473,7 +473,7 @@ class Reconciler:
         for action in actions:
             self._carry_out(action)
 
-    def _carry_out(self, action: Action) -> None:
+    def _carry_out(self, action: Action) -> None:  # noqa: C901 - a flat match
         match action:
             case PublishStatus(status):
                 self._publish(status)

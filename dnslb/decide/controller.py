@@ -214,7 +214,7 @@ class Controller:
         """
         return self._last_deadline
 
-    def _handle(self, event: Event, now: Now) -> None:
+    def _handle(self, event: Event, now: Now) -> None:  # noqa: C901 - a flat match
         """Apply an event to the known state. `DeadlineReached` needs nothing but the pass."""
         match event:
             case ReportArrived(report):

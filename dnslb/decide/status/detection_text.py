@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
+from dnslb.api.text import plural
 from dnslb.decide.check_detection import (
     RELEARN_S,
     ChangedResponse,
@@ -35,7 +36,7 @@ def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[st
             return text, detection_failure_advice(seen)
         case NeverPassed(failing):
             (address, why), more = failing[0], len(failing) - 1
-            others = f" and {more} other address{'es' if more > 1 else ''}" if more else ""
+            others = f" and {plural(more, 'other address', 'other addresses')}" if more else ""
             text = (
                 f"{address}{others} never passed the health check of {name} ({why}); dnslb treats "
                 "such an address as unknown and leaves its record unchanged"
