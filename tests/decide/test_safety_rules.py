@@ -395,10 +395,10 @@ def test_rule_4_8_exception_in_one_load_balancer_freezes_only_that_one(
 
     evaluate = Balancer.evaluate
 
-    def broken(self, *arguments) -> None:
+    def broken(self, *arguments):
         if self.lb.name == NAME:
             raise RuntimeError("a defect")
-        evaluate(self, *arguments)
+        return evaluate(self, *arguments)
 
     monkeypatch.setattr(Balancer, "evaluate", broken)
     world.vote_all({"192.0.2.1": "down", "192.0.2.9": "down"})
