@@ -266,9 +266,9 @@ def needless_to_the_command_line(modules: Iterable[str]) -> Iterator[str]:
 
 
 def test_commands_load_only_the_standard_library_and_the_api() -> None:
-    modules = ["cli", "commands", "output", "client"]
-    loaded = modules_loaded_by("-c", f"from dnslbctl import {', '.join(modules)}")
-    assert {f"dnslbctl.{module}" for module in modules} <= loaded
+    modules = [f"dnslbctl.{name}" for name in ("cli", "command.commands", "text.output", "client")]
+    loaded = modules_loaded_by("-c", f"import {', '.join(modules)}")
+    assert {*modules} <= loaded
     assert_none(needless_to_the_command_line(loaded))
 
 
@@ -276,7 +276,8 @@ def test_commands_do_not_load_modules_that_they_need_only_for_annotations() -> N
     pages = [
         f"pages.{page}" for page in ("status", "endpoints", "why", "availability", "overrides")
     ]
-    modules = [f"dnslbctl.{name}" for name in ("commands", "raftadmin", "watch_mode", *pages)]
+    commands = ("command.commands", "raft.admin", "command.watch_mode")
+    modules = [f"dnslbctl.{name}" for name in (*commands, *pages)]
     loaded = modules_loaded_by("-c", f"import {', '.join(modules)}")
     assert {*modules} <= loaded
     assert_none(loaded & {"dnslb.api.messages", "dnslbctl.state.viewmodel", "dnslbctl.tls"})
@@ -387,7 +388,7 @@ def test_top_level_init_files_contain_only_the_same_version() -> None:
     inits = list(tidy.sources(*(f"{package}/__init__.py" for package in PACKAGES)))
     assert len(inits) == len(PACKAGES)
     assert_none(offence for source in inits for offence in tidy.more_than_a_version(source))
-    assert len({source.text for source in inits}) == 1, "the two versions differ"
+    assert len({source.text.splitlines()[-1] for source in inits}) == 1, "the two versions differ"
 
 
 def test_no_file_has_a_vague_name() -> None:

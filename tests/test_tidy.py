@@ -62,8 +62,7 @@ def test_missing_module_docstring_is_flagged() -> None:
     assert list(tidy.missing_header(Source("dnslb/a.py", "x = 1")))
     assert list(tidy.missing_header(Source("dnslb/model/__init__.py", "x = 1")))
     assert not list(tidy.missing_header(Source("dnslb/a.py", '"""What it is."""')))
-    assert not list(tidy.missing_header(Source("dnslb/model/__init__.py", "\n")))
-    assert not list(tidy.missing_header(Source("dnslb/__init__.py", "x = 1")))
+    assert list(tidy.missing_header(Source("dnslb/model/__init__.py", "\n")))
 
 
 def test_init_file_with_more_than_a_version_is_flagged() -> None:

@@ -91,17 +91,13 @@ def sources(*pathspecs: str) -> Iterator[Source]:
 
 
 def missing_header(source: Source) -> Iterator[str]:
-    if source.path in {"dnslb/__init__.py", "dnslbctl/__init__.py"}:
-        return
-    if source.path.endswith("/__init__.py") and not source.text.strip():
-        return
     # To parse a file takes longer than all other rules.
     if not source.text.startswith('"""') and not ast.get_docstring(source.tree):
         yield f"{source.path}:1: no header that says what the module is"
 
 
 def more_than_a_version(source: Source) -> Iterator[str]:
-    match source.tree.body:
+    match source.tree.body[bool(ast.get_docstring(source.tree)) :]:
         case [ast.Assign(targets=[ast.Name("__version__")], value=ast.Constant(str()))]:
             return
     yield f"{source.path}:1: holds more than a version"

@@ -106,7 +106,7 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _print_error(text: str) -> None:
-    from dnslb.net.system.journald import print_error  # noqa: PLC0415 - lazy: most commands have none
+    from dnslb.net.system.journald import print_error  # noqa: PLC0415 - rarely needed
 
     print_error(text, sys.stderr)
 
@@ -127,11 +127,11 @@ def _report_problems(problems: ConfigProblems) -> None:
 def _dispatch(argv: list[str]) -> int:
     first = argv[0] if argv else ""
     if first == "__complete":
-        from dnslb.cli.framework.completion import print_candidates  # noqa: PLC0415 - lazy: only for shells
+        from dnslb.cli.framework.completion import print_candidates  # noqa: PLC0415 - rare
 
         return print_candidates(argv[1:])
     if _HELP.intersection(argv):
-        from dnslb.cli.framework.help_lookup import requested_help  # noqa: PLC0415 - lazy: only for the help
+        from dnslb.cli.framework.help_lookup import requested_help  # noqa: PLC0415 - rare
 
         if (text := requested_help(argv)) is not None:
             print(text)

@@ -30,7 +30,7 @@ def run(argv: Sequence[str]) -> int:
     for warning in config.warnings:
         if ": notify" in warning:
             print(f"dnslb: warning: {warning}", file=sys.stderr)
-    from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - lazy: errors come first
+    from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - errors come first
 
     if notify.receiver is not None:
         run_async(lambda: _send_test_alert(config))

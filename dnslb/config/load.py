@@ -120,7 +120,9 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
     # Ignore errors, because the daemon reports an unusable Raft directory at startup.
     with contextlib.suppress(OSError):
         if not call_with_timeout((directory / name).exists):
-            from dnslb.election.raft.storage.sibling_directories import previous_member_id  # noqa: PLC0415
+            from dnslb.election.raft.storage.sibling_directories import (  # noqa: PLC0415
+                previous_member_id,
+            )
 
             earlier = call_with_timeout(partial(previous_member_id, directory, str(address)))
     if earlier is not None:

@@ -1,4 +1,4 @@
-"""Derives auto-detected checks from the agents' reports (`model.auto_checks`).
+"""Derives auto-detected checks from the agents' reports (`dnslb.model.balancers.auto_checks`).
 
 A detected check takes effect only once it is stored, so that every leader uses the same one.
 """

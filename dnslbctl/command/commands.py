@@ -54,7 +54,7 @@ def run_read_command(session: CommandSession) -> int:
     """Run a read-only command and print its result, repeatedly with --watch."""
     take = read_commands.VIEWS[session.call.verb]
     if session.call.has("--watch"):
-        from dnslbctl.command.watch_mode import watch  # noqa: PLC0415 - ten times what one look needs
+        from dnslbctl.command.watch_mode import watch  # noqa: PLC0415 - slow to load
 
         return watch(session, take)
     view = take(session)

@@ -99,9 +99,10 @@ def endpoints(session: CommandSession) -> CommandOutput:
     )
     unfiltered = reply.value
     if keys or states or sites:
-        from dnslbctl.state.endpoint_filters import filter_endpoints, sort_endpoints  # noqa: PLC0415
+        from dnslbctl.state import endpoint_filters  # noqa: PLC0415
 
-        reply.value = sort_endpoints(filter_endpoints(reply.value, states, sites), keys)
+        shown = endpoint_filters.filter_endpoints(reply.value, states, sites)
+        reply.value = endpoint_filters.sort_endpoints(shown, keys)
         if not reply.value and (states or sites):
             return CommandOutput(reply, lambda: ["no endpoints match the filter"])
     return _endpoints_view(session, reply, unfiltered, mixed=keys[:1] not in ([], ["name"]))
@@ -265,13 +266,13 @@ def _query_by_partial_name(session: CommandSession, ask: Callable[[str], Reply])
     except (Denied, Elsewhere):
         raise
     except Refused as refused:
-        from dnslbctl.state.name_matching import resolve_partial_name, similar_names  # noqa: PLC0415
+        from dnslbctl.state import name_matching  # noqa: PLC0415
 
         names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
-        if (name := resolve_partial_name(text, names)) == text:
+        if (name := name_matching.resolve_partial_name(text, names)) == text:
             raise  # the name exists, so the error has another cause
         if name is None:
-            near = cli.suggest_closest(text, similar_names(text, names))
+            near = cli.suggest_closest(text, name_matching.similar_names(text, names))
             if near and text.casefold().rstrip(".") in session.get("/status").value["released"]:
                 raise  # the name is spelled correctly, but is no longer configured
             raise Refused(f"{refused}{near}") from refused

@@ -114,9 +114,9 @@ class CommandSession:
             return find_leader(members, timeout_s, credentials)
         if path := self.call.given.get("--socket") or os.environ.get("DNSLB_SOCKET"):
             return Client(path, self._timeout_s)
-        from dnslbctl.connection.socket_discovery import find_instance, find_process  # noqa: PLC0415
+        from dnslbctl.connection import socket_discovery as sockets  # noqa: PLC0415
 
-        find = find_process if self.call.verb == "reload" else find_instance
+        find = sockets.find_process if self.call.verb == "reload" else sockets.find_instance
         return find(os.environ, self._timeout_s)
 
     @property

@@ -45,7 +45,7 @@ def select(
     **policy: object,
 ) -> Selected:
     published = (*(c.address for c in candidates if c.published), *also_in_dns)
-    inputs = SelectionInput(Policy(**policy), candidates, published, history or AddressHistory())  # type: ignore[arg-type]
+    inputs = SelectionInput(Policy(**policy), candidates, published, history or AddressHistory())
     desired = choose_addresses(inputs)
     return Selected(desired.addresses, SelectionText(inputs, desired, unchecked).sentence())
 
