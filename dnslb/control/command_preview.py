@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from dnslb.advice.cordons import uncordon_advice
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited, plural
@@ -282,7 +283,7 @@ class PreviewBuilder:
     def _clear_one(self, one: TargetedEndpoints, order: Command) -> None:
         row = one.endpoints[0]
         if isinstance(row.override, Cordon):
-            self._preview["forbids"] = row.override.advice
+            self._preview["forbids"] = uncordon_advice(row.override)
             return
         if row.override is None and not self._is_overridden(order):
             self._preview["forbids"] = "it no longer has an override"

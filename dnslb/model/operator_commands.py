@@ -81,14 +81,6 @@ class Cordon(Override):
     def of(cls, lb: str, address: str, node: str) -> Cordon:
         return cls(lb, address, "drain", f"node {node} is cordoned", "Kubernetes", 0.0, node=node)
 
-    @property
-    def advice(self) -> str:
-        """The explanation for an operator who tries to clear the drain."""
-        return (
-            f"{self.endpoint} is drained because its Kubernetes node is cordoned or being "
-            f"removed; to end a cordon, run kubectl uncordon {self.node}"
-        )
-
 
 @dataclass(frozen=True, slots=True)
 class Pause:

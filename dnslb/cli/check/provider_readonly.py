@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Literal, NamedTuple
 
 from dnslb.advice.long_ttl import long_ttl
+from dnslb.advice.proxied_names import proxy_blockers
 from dnslb.cli.check.proxied_names import proxy_finding
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
@@ -16,7 +17,6 @@ from dnslb.decide.status.alerts.readiness import names_by_blocker
 from dnslb.decide.status.explanations import missing_zone_next_step
 from dnslb.errors import ProviderError
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
-from dnslb.model.dns.proxied_names import proxy_blockers
 from dnslb.model.dns.readiness import Caveat
 from dnslb.model.dns.records import Capabilities, RRsetKey, ZoneReading
 from dnslb.model.dns.writable_rrsets import failover_rrsets

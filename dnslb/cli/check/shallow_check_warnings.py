@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 import trio
 
+from dnslb.advice.service_checks import MYSQL_ACCOUNT, POSTGRES_POOLER
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.service_protocols import MYSQL_ACCOUNT, POSTGRES_POOLER
 from dnslb.sources.prober.checks.diagnosis.service_detection import ask_server, sample_response
 from dnslb.sources.prober.checks.services import mysql, postgres
 from dnslb.sources.prober.result import CheckResult

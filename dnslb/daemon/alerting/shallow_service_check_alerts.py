@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from dnslb.advice.service_checks import MYSQL_ACCOUNT
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
 from dnslb.model.checks.check_failure_reason import ReasonKind
-from dnslb.model.checks.service_protocols import MYSQL_ACCOUNT
 from dnslb.model.votes.health import UP, Report
 from dnslb.ports import Alerts
 

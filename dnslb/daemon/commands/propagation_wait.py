@@ -10,6 +10,7 @@ import math
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
+from dnslb.advice.proxied_names import PROXY_SETTLE_S
 from dnslb.api.text import join_limited
 from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_stopped
@@ -18,7 +19,6 @@ from dnslb.decide.selection.overrides import find_override
 from dnslb.decide.status import explanations
 from dnslb.decide.status.change_history import DONE_MAX
 from dnslb.model.balancers.loadbalancer import rtype_of
-from dnslb.model.dns.proxied_names import PROXY_SETTLE_S
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, Cordon, Override
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
+from dnslb.advice.cordons import uncordon_advice
 from dnslb.api.text import is_or_are, join_limited, plural
 from dnslb.compat.address_override_encoding import encode_subject
 from dnslb.decide.changes.held_changes import HeldChange
@@ -442,7 +443,7 @@ def _already_clear(command: Command, context: CommandContext) -> AcceptedCommand
             )
         cordon = balancer.overrides.active.get(endpoint.address)
         if not is_site and isinstance(cordon, Cordon):
-            raise CommandRefused(cordon.advice)
+            raise CommandRefused(uncordon_advice(cordon))
     sentence = f"no override to clear for {labels}{where}"
     return AcceptedCommand((), sentence, *_affected_names_and_addresses(found))
 

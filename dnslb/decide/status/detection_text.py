@@ -1,4 +1,4 @@
-"""Words the problems with auto-detected checks."""
+"""Words auto-detected checks, and the problems with them."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from dnslb.decide.check_detection import (
     StartedResponding,
 )
 from dnslb.decide.status import explanations
+from dnslb.model.balancers.auto_checks import NOT_FOUND, AutoCheck
 
 
 def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[str, str]:
@@ -50,3 +51,17 @@ def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[st
                 f"response ({responses}) has changed since the check was chosen"
             )
             return text, f"if the new response is correct, run dnslbctl learn {name}"
+
+
+def describe_check(name: str, way: AutoCheck, path: str = "/") -> str:
+    """Return the event log message that describes the auto-detected check of ``name``."""
+    if way.protocol == "tcp":
+        return (
+            f"{name} is checked only with a TCP connection to port {way.port}, because its "
+            "HTTP responses do not show whether a server is healthy"
+        )
+    # Detection also stores NOT_FOUND for a default page, whose real status is 200.
+    default_page = " or a web server's default page" if way.status == NOT_FOUND else ""
+    also = f"; status {way.status}{default_page} counts as healthy" if way.status != 200 else ""
+    also += f"; a redirect to {way.leads_to} counts as healthy" if way.leads_to else ""
+    return f"{name} uses the auto-detected check {way.protocol}://{name}{path}{also}"

@@ -9,9 +9,10 @@ from dnslb.api.legacy_text import change_event
 from dnslb.api.text import plural
 from dnslb.decide.events_and_actions import Action, Log
 from dnslb.decide.state.store_client import CommandResult
+from dnslb.decide.status.detection_text import describe_check
 from dnslb.decide.status.peer_changes import changes_between
 from dnslb.errors import CommandRefused
-from dnslb.model.balancers.auto_checks import AutoCheck, describe_check
+from dnslb.model.balancers.auto_checks import AutoCheck
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.election.lease import Lease

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
+from dnslb.advice.proxied_names import proxy_blockers
 from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backoff_s
 from dnslb.decide.zones.quarantine import RefusalQuarantine
 from dnslb.model.cname import CNAME
 from dnslb.model.current_time import Now
-from dnslb.model.dns.proxied_names import proxy_blockers
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import (
     PAUSE_S_MAX,

@@ -321,20 +321,6 @@ def endpoints_of(server: Endpoint, way: AutoCheck, options_path: str = "") -> tu
     return replace(server, monitor=page), port, *options
 
 
-def describe_check(name: str, way: AutoCheck, path: str = "/") -> str:
-    """Return the event log message that describes the auto-detected check of ``name``."""
-    if way.protocol == "tcp":
-        return (
-            f"{name} is checked only with a TCP connection to port {way.port}, because its "
-            "HTTP responses do not show whether a server is healthy"
-        )
-    # Detection also stores NOT_FOUND for a default page, whose real status is 200.
-    default_page = " or a web server's default page" if way.status == NOT_FOUND else ""
-    also = f"; status {way.status}{default_page} counts as healthy" if way.status != 200 else ""
-    also += f"; a redirect to {way.leads_to} counts as healthy" if way.leads_to else ""
-    return f"{name} uses the auto-detected check {way.protocol}://{name}{path}{also}"
-
-
 _NO_AUTO_CHECKS = AutoCheckSet()
 
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from dnslb.advice.proxied_names import last_proxied_record
 from dnslb.errors import OutcomeUnknown, ProviderConflict
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME
-from dnslb.model.dns.proxied_names import last_proxied_record
 from dnslb.model.dns.readiness import Blocker, WriteBlocked
 from dnslb.model.dns.records import Change, RecordAttributes, RRset, RRsetKey, WriteReceipt
 from dnslb.model.dns.wildcards import Wildcard

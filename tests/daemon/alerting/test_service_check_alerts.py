@@ -7,13 +7,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from dnslb.advice.service_checks import POSTGRES_POOLER
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckNotices
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.service_protocols import POSTGRES_POOLER
 from dnslb.model.votes.health import UP, Report
 from dnslb.ports import Alerts
 from tests.sources.prober import endpoints

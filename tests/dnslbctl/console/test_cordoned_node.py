@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from dnslb.advice.cordons import uncordon_advice
 from dnslb.model.operator_commands import Cordon
 from tests.control.previews import preview
 from tests.dnslbctl.console.driver import Hands, drive
@@ -35,4 +36,4 @@ def test_console_names_the_cordon_and_points_to_kubectl(daemon: Daemon) -> None:
 
 def test_preview_forbids_clearing_a_cordon() -> None:
     told = preview(STATUS, {"kind": "clear", "subjects": ["192.0.2.77"]})
-    assert told["forbids"] == CORDON.advice
+    assert told["forbids"] == uncordon_advice(CORDON)

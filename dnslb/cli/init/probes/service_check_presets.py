@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+from dnslb.advice.service_checks import MYSQL_ACCOUNT, POSTGRES_POOLER
 from dnslb.cli.init.probes.application_check import ApplicationCheck
 from dnslb.model.checks.monitor import END_OF_INPUT
-from dnslb.model.checks.service_protocols import MYSQL_ACCOUNT, POSTGRES_POOLER
 from dnslb.sources.prober.checks.diagnosis.service_detection import Sample
 from dnslb.sources.prober.checks.services import mqtt, mysql, postgres
 
