@@ -124,7 +124,10 @@ def settle(cluster: Cluster, mark: str) -> dict[str, str]:
     return found
 
 
-@pytest.mark.parametrize("rounds", [len(FAULTS), pytest.param(300, marks=pytest.mark.long)])
+ALL_ROUNDS = pytest.param(300, marks=[pytest.mark.long, pytest.mark.timeout(2400)])
+
+
+@pytest.mark.parametrize("rounds", [len(FAULTS), ALL_ROUNDS])
 def test_some_order_of_the_commands_explains_the_final_state(
     make_cluster: MakeCluster, rounds: int
 ) -> None:
