@@ -327,6 +327,10 @@ def test_the_daemon_loads_no_election_or_provider_that_was_not_asked_for() -> No
     assert_none(module for module in loaded if _package(module) in heavy)
 
 
+def test_daemon_loads_yaml_only_for_a_targets_file() -> None:
+    assert "yaml" not in modules_loaded_by("-c", "import dnslb.config.load, dnslb.daemon.process")
+
+
 def test_kubernetes_package_is_not_imported_until_connecting() -> None:
     """It takes a fifth of a second, so even a daemon of this mode imports it in a thread."""
     electors = ("singleton", "raft.elector", "kubernetes.client")

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from dnslb.config.file_sd.labels import GroupReader, Warn
 from dnslb.config.syntax.errors import Problem, lookalike_hint
@@ -19,24 +18,13 @@ from dnslb.config.tables.endpoint_sources import split_host_name
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import read_url
 from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
-from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.system.file_io_timeouts import decode_text, read_file
 
 _TARGET_LENGTH_MAX = 2048
 _EXPECTED = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
 _PROTOCOLS = ("tcp", "http", "https")
-
-
-class ListedTarget(NamedTuple):
-    """One target from a targets file, whose host name may still have to be resolved."""
-
-    name: str
-    """The host name to resolve, or "" if ``target`` has an address.
-
-    A trailing dot marks it as fully qualified.
-    """
-    target: Target
 
 
 def read_targets(path: str, warn: Warn = lambda warning: None) -> tuple[ListedTarget, ...]:

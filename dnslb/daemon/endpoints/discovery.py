@@ -11,14 +11,12 @@ import os
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import plural
-from dnslb.config.file_sd.labels import TargetWarning
-from dnslb.config.file_sd.targets import ListedTarget, read_targets
 from dnslb.config.tables.endpoint_sources import SRV
 from dnslb.config.tables.kubernetes_source import K8S, read_place
 from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
@@ -29,6 +27,7 @@ from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import (
     DiscoveredTargets,
+    ListedTarget,
     Target,
     discovery_sources,
 )
@@ -40,6 +39,9 @@ from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts
+
+if TYPE_CHECKING:
+    from dnslb.config.file_sd.labels import TargetWarning
 
 ALERT = Kind.ENDPOINTS_FROM
 LOOK_S = 1.0
@@ -448,6 +450,8 @@ class TargetFile:
         return found.st_ino, found.st_mtime_ns, found.st_size
 
     def _parse(self) -> None:
+        from dnslb.config.file_sd.targets import read_targets  # noqa: PLC0415 - YAML takes 1 MB
+
         warnings: list[TargetWarning] = []
         try:
             self._targets = read_targets(self._path, warnings.append)

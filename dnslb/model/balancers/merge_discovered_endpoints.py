@@ -61,6 +61,17 @@ class Target(NamedTuple):
         return self.path.removeprefix(_CORDONED) if self.path.startswith(_CORDONED) else ""
 
 
+class ListedTarget(NamedTuple):
+    """One target from a discovery source, whose host name may still have to be resolved."""
+
+    name: str
+    """The host name to resolve, or "" if ``target`` has an address.
+
+    A trailing dot marks it as fully qualified.
+    """
+    target: Target
+
+
 DiscoveredTargets = Mapping[str, tuple[Target, ...]]
 """The latest discovered targets, by discovery source (`EndpointSource.place`)."""
 EndpointCache = dict[tuple[str, int], dict[Target, Endpoint | None]]

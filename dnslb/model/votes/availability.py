@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from statistics import median
 from typing import NamedTuple
 
 from dnslb.model.votes.health import VerdictState
@@ -63,6 +62,8 @@ class AvailabilityStats:
     @property
     def withdrawal_s(self) -> float | None:
         """The median time from failure to withdrawal; None if there were no withdrawals."""
+        from statistics import median  # noqa: PLC0415 - it takes 0.5 MB, and is rarely needed
+
         return median(self.withdrawals_s) if self.withdrawals_s else None
 
     def record_transition(self, state: VerdictState | None, at: float) -> None:

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.main import run as main_run
-from dnslb.config.file_sd.targets import ListedTarget, parse_targets, read_targets
+from dnslb.config.file_sd.targets import parse_targets, read_targets
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
 
 PLAIN = ListedTarget("", Target("10.1.0.2", 8081, "tcp"))
 

@@ -13,11 +13,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from dnslb.config.file_sd.targets import ListedTarget
 from dnslb.config.tables.kubernetes_source import KubernetesSource
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import rtype_of
-from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
 from dnslb.model.balancers.site_names import to_site
 from dnslb.model.checks.monitor import to_address
 from dnslb.model.names import to_name
