@@ -125,7 +125,10 @@ class Planner:
 
 
 def _compare(draft: ZoneDraft, balancer: Balancer, in_flight: AbstractSet[RRsetKey]) -> Differences:
-    """Return a load balancer's differing RRsets, and record the matching ones as owned."""
+    """Return a load balancer's differing RRsets, and bring its ownership records up to date.
+
+    Matching and adoptable RRsets become ours, and holds that no longer apply are released.
+    """
     zone, name, decisions = draft.zone, balancer.lb.name, draft.inputs.decisions
     # While another zone is authoritative for the name, its ownership records stay as they are.
     is_visible = name not in zone.hidden

@@ -162,7 +162,8 @@ def is_adoptable(
 ) -> bool:
     """Return whether an unmanaged RRset has addresses that dnslb wants, or has wanted.
 
-    Its TTL does not matter (`safety.md` 3.3).
+    Its TTL does not matter (`safety.md` 3.3). At startup, healthy addresses that are in DNS are
+    wanted while the others still wait for `up-after`, so a subset of the endpoints is adoptable.
     """
     if _owned_in(zone, existing, owned) is not None:
         return False

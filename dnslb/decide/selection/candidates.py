@@ -2,7 +2,8 @@
 
 `resolve_states` applies the first steps of `safety.md` 4.3, in this order:
 
-1. `damped_health`: the agents' votes, delayed by `up-after` and `down-after`.
+1. `damped_health`: the agents' votes, delayed by `up-after` and `down-after`. An address that is
+   already in DNS does not wait for `up-after`.
 2. `overrides`: force-down, force-up, drain, and then manual failback.
 3. `cordons`: a cordoned address is drained, unless DNS needs it.
 4. `standby_failback`: a recovered standby needs no failback approval.

@@ -1,8 +1,8 @@
 """The rules that select the addresses which a load balancer should publish (`safety.md` 4.3).
 
 `choose_addresses` applies `ADDRESS_RULES`, or `CNAME_RULES`, in order. Each rule is a pure function
-that takes the selection so far and returns the next one. Which rules apply depends on the condition
-of the load balancer:
+that takes the selection so far and returns the next one. The condition of the load balancer picks
+one of three branches, whose first rule makes a selection that the later ones adjust:
 
 - "some-healthy": at least one address is healthy.
 - "unknown": none is healthy, but the health of one is unknown or a discovery source has no result.
@@ -140,7 +140,8 @@ def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
       forced down. If all are drained, it publishes all.
     - "none" publishes nothing.
     - "fallback" publishes the fallback addresses. While none is known, it acts like "keep".
-    - "keep" keeps the current records, as `fail_static` does.
+    - "keep" keeps the current records, as `fail_static` does. `republish_withdrawn` may add to
+      them.
     """
     match lb.policy.when_all_down:
         case "all":
@@ -161,11 +162,11 @@ def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
 
 
 def republish_withdrawn(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
-    """If the records are kept, publish again the addresses that failed shortly before the rest.
+    """If the records are kept, publish again the addresses that were withdrawn last.
 
     They must have been withdrawn as unhealthy at most `REPUBLISH_S_MAX` before the total outage,
-    and not be drained or forced down (`safety.md` 4.9). Priorities are not mixed; see
-    `_priorities_to_republish`.
+    and not be drained or forced down (`safety.md` 4.9). This never mixes priorities that were
+    not mixed before; see `_priorities_to_republish`.
     """
     eligible = [c for c in lb.candidates if not c.is_excluded]
     recent = {a for a, age_s in lb.history.withdrawn_s.items() if age_s <= REPUBLISH_S_MAX}
