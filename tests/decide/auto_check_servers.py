@@ -1,4 +1,4 @@
-"""Servers with plain addresses, and what agents say of their answers."""
+"""Servers with auto-detected checks, and the agents' reports of their responses."""
 
 from __future__ import annotations
 
@@ -26,8 +26,10 @@ def visited(*addresses: str, name: str = WWW, **policy: object) -> LoadBalancer:
 
 
 def result(monitor: Monitor, answers: tuple[str, str]) -> str:
-    """What a check says of a server that gives these answers to https and http; "" if it is good.
-    A number is a status code."""
+    """Return a check's message for a server with these https and http responses; "" if it passes.
+
+    A number is a status code.
+    """
     answer = answers[monitor.protocol == "http" or monitor.port == 80]
     if answer == CLOSED:
         return REFUSED if monitor.protocol == "tcp" else ""
@@ -41,7 +43,7 @@ def result(monitor: Monitor, answers: tuple[str, str]) -> str:
 
 
 def report(world: World, answers: Answers, *agents: str) -> None:
-    """``answers``: by address, to https and to http."""
+    """Build a report from ``answers``, the https and http responses by address."""
     monitors = world.status.monitors
     said = {i: result(m, answers[m.host]) for i, m in enumerate(monitors.monitors)}
     votes = bytes(DOWN if text else UP for text in said.values())

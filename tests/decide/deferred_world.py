@@ -1,8 +1,7 @@
-"""A world that answers nothing at once: what a controller wants waits until it is carried out.
+"""A `World` in which the controller's actions wait until the test executes them.
 
-Beside `world.World`: reads, writes, commits and searches wait in queues like those of the daemon
-(one plan may wait per zone, a newer one replaces it), so that facts can overtake each other as
-they do in life.
+Reads, writes, commits and zone lookups wait in queues like the daemon's (one plan per zone, which a
+newer one replaces), so that events can overtake each other as they do in production.
 """
 
 from __future__ import annotations
@@ -70,7 +69,7 @@ STEPS_AT_ONCE_MAX = 3000
 
 
 def configurations() -> list[tuple[LoadBalancer, ...]]:
-    """What reloads choose from: names and addresses come and go, policies differ."""
+    """Return the configurations for reloads, with differing names, addresses and policies."""
     www = [f"192.0.2.{i}" for i in range(1, 6)]
     tiers = [endpoint(f"tcp://192.0.2.{i}:80", priority=i // 12) for i in (10, 11, 12, 13)]
     api = balancer("api.example.org", *tiers, max_withdraw=0.5)
@@ -102,8 +101,11 @@ class _Worker:
 
 
 class SlowWorld:
-    """``compares``: the provider refuses a write whose RRset is not as it was read. ``fenced``:
-    it compares the marker, too."""
+    """A `World` with deferred actions.
+
+    With ``compares``, the provider rejects a write if its RRset changed since it was read. With
+    ``fenced``, it also compares the marker.
+    """
 
     def __init__(self, compares: bool = True, fenced: bool = False) -> None:
         self.compares = compares
@@ -131,7 +133,7 @@ class SlowWorld:
         )
 
     def begin(self) -> None:
-        """A process starts from what is stored; whatever was queued in the old one is gone."""
+        """Start a new process from the stored state, discarding the old one's queues."""
         self.controller = Controller()
         self.workers: dict[str, _Worker] = {}
         self.searches: deque[str] = deque()
@@ -149,10 +151,10 @@ class SlowWorld:
         self.gain_lease()
 
     def on_plan(self, plan: Plan) -> None:
-        """A plan is handed out."""
+        """Called when a plan is dispatched."""
 
     def on_commit(self) -> None:
-        """A commit became durable."""
+        """Called when a commit becomes durable."""
 
     def step(self, event: Event) -> None:
         queue: deque[Event] = deque([event])
@@ -202,7 +204,9 @@ class SlowWorld:
                 self.lease = None
 
     def check_marker(self, zone: str) -> None:
-        """Nothing is read or written before the marker is known to be this lease's."""
+        """Assert that no read or write happens before the marker is known to belong to
+        this lease.
+        """
         if self.capabilities.marked:
             assert self.lease is not None
             assert self.told_ours.get(zone) == self.lease.token, "the marker is not ours"
@@ -218,13 +222,13 @@ class SlowWorld:
         return None
 
     def take_away(self, zone: str) -> None:
-        """Another instance of ours, elected meanwhile, takes the marker of a zone."""
+        """Take a zone's marker, as a newly elected instance of the same installation would."""
         rival = FencingToken("owner", 1, self.term + 1, "rival")
         if (held := self.markers.get(zone)) is None or held.term <= self.term:
             self.markers[zone] = rival
 
     def work(self, zone: str, failure: Failure | None = None, landed: bool = False) -> None:
-        """The zone's worker does its next job; ``landed``: done, though it reports a failure."""
+        """Run the zone worker's next job. With ``landed``, it succeeds but reports a failure."""
         worker = self.workers.get(zone)
         if worker is None or not worker.jobs:
             return
@@ -294,7 +298,7 @@ class SlowWorld:
             self.step(ZoneLookupEnded(name, longest_zone(name, ZONES)))
 
     def drain(self) -> None:
-        """Everything that waits is carried out, without a fault."""
+        """Execute all queued actions without faults."""
         for _ in range(STEPS_AT_ONCE_MAX):
             if self.searches:
                 self.find()
@@ -320,7 +324,7 @@ class SlowWorld:
         self.step(LeaseChanged(self.lease))
 
     def wait(self, seconds: float, repeat: bool = True, *, every_s: float = 10.0) -> None:
-        """Time passes; agents repeat what they said every ``every_s``."""
+        """Advance time, while the agents repeat their reports every ``every_s``."""
         end = self.now.mono + seconds
         again = self.now.mono + every_s
         for _ in range(5000):
@@ -362,7 +366,7 @@ class SlowWorld:
             self.report(agent, self.said(agent))
 
     def said(self, agent: str) -> bytes:
-        """What the agent said last, as far as it concerns the monitors of now."""
+        """Return the agent's last votes for the current monitors."""
         monitors = self.settings.monitors.monitors
         if (report := self.reports.get(agent)) is None:
             return bytes(len(monitors))

@@ -1,6 +1,6 @@
-"""A walk through everything that can happen to a controller, in any order, with its laws.
+"""Applies random events to a controller, and checks its invariants after each one.
 
-The oracle counts votes by itself; it shares no code with what it judges.
+The oracle counts votes itself, and shares no code with the controller.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ WORDS = (UP, UP, UP, DOWN, DOWN, UNKNOWN)
 
 
 class Walk(SlowWorld):
-    """Each seed is one walk, the same in every run."""
+    """One event sequence, determined by its seed."""
 
     def __init__(self, seed: int, compares: bool = True, fenced: bool = False) -> None:
         self.luck = random.Random(seed)
@@ -30,7 +30,9 @@ class Walk(SlowWorld):
     # ---------------------------------------------------------------------------- the oracle
 
     def verdict(self, lb: LoadBalancer, address: str) -> str:
-        """More than half of all agents, by reports that are at most 45 seconds old."""
+        """Return the health state: a majority of all agents, from reports at most 45
+        seconds old.
+        """
         words = []
         for one in lb.endpoints:
             if one.address != address:
@@ -45,7 +47,7 @@ class Walk(SlowWorld):
         return "down" if "down" in words else "unknown" if "unknown" in words else "up"
 
     def on_plan(self, plan: Plan) -> None:
-        """The laws of a plan at the moment in which it is handed out."""
+        """Check a plan's invariants when it is dispatched."""
         assert self.lease is not None, "a plan without the lease"
         assert plan.term == self.lease.term
         assert len(self.rounds) >= 2, "a plan before a full round from a quorum"
@@ -86,7 +88,7 @@ class Walk(SlowWorld):
         self.judge_charges(lb, change, words)
 
     def judge_charges(self, lb: LoadBalancer, change: Change, words: Mapping[str, str]) -> None:
-        """What verdicts withdraw is charged, and that is durable, before it is handed out."""
+        """Check that health-based withdrawals are durably charged to the guard before dispatch."""
         window = self.state.checkpoint.guard.window
         charged = window.withdrawn if window else frozenset()
         for address in change.withdrawn:
@@ -95,7 +97,7 @@ class Walk(SlowWorld):
             assert (lb.name, address) in charged, f"{address} leaves uncharged"
 
     def on_commit(self) -> None:
-        """Budgets as they are stored: shares of what was published when the window opened."""
+        """Check that stored budgets are shares of what was published when the window opened."""
         window = self.state.checkpoint.guard.window
         if window is None:
             return
@@ -112,7 +114,7 @@ class Walk(SlowWorld):
         return {(key, a) for key, episode in episodes.items() for a in episode.addresses}
 
     def check(self) -> None:
-        """What holds after every step."""
+        """Check the invariants that hold after every step."""
         for key, held in FOREIGN.items():
             assert self.records.get(key) == held, f"{key} was touched"
         for zone in self.controller._zones.by_name.values():
@@ -125,7 +127,7 @@ class Walk(SlowWorld):
     # ------------------------------------------------------------------------------ the walk
 
     def go(self, steps: int) -> None:
-        """Each step is one thing that can happen; the trail tells them for who must look."""
+        """Apply random events, and record them in the trail for debugging."""
         ways = [(name, way) for name, weight, way in self._ways() for _ in range(weight)]
         for _ in range(steps):
             name, way = self.luck.choice(ways)
@@ -137,7 +139,7 @@ class Walk(SlowWorld):
             self.check()
 
     def check_latch(self, before: set[tuple[RRsetKey, str]]) -> None:
-        """Time alone opened no latch."""
+        """Check that no latch was released by time alone."""
         for key, address in before - self.latched():
             _, values = self.records.get(key, (0, ()))
             lb = self.settings.by_name.get(key.name)
@@ -177,7 +179,7 @@ class Walk(SlowWorld):
             self._say(agent, self.luck.choice((UP, UP, DOWN)))
 
     def _flip(self) -> None:
-        """Most agents see one monitor turn."""
+        """Flip one monitor's state for most agents."""
         monitors = self.settings.monitors
         place, vote = self.luck.randrange(len(monitors)), self.luck.choice(WORDS)
         for agent in self.luck.sample(AGENTS, self.luck.choice((1, 2, 3, 3))):
@@ -220,7 +222,7 @@ class Walk(SlowWorld):
                 self.command(kind, address, lb=lb.name, expires_wall=end, insist=insist)
 
     def _edit(self) -> None:
-        """Somebody edits a name of ours by hand."""
+        """Edit one of our names externally."""
         lb = self.luck.choice(self.settings.loadbalancers)
         key = RRsetKey(lb.name, "A")
         four = [a for a in lb.addresses if ":" not in a] + ["203.0.113.99"]
@@ -236,8 +238,10 @@ class Walk(SlowWorld):
         self.step(LoopStalled(5.0))
 
     def heal(self) -> None:
-        """Everything works, everybody sees everything up, nobody overrides: then all that can be
-        published is, nothing is open and nothing is remembered that is over."""
+        """End all faults and overrides, and check that the controller converges.
+
+        Everything that can be published must be, with no pending work and no stale state.
+        """
         self.drain()
         if self.lease is None:
             self.gain_lease()

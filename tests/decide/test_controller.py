@@ -1,4 +1,4 @@
-"""The loop's view of the controller: deadlines that move on, and a rest that is reached."""
+"""The controller's contract with the event loop: deadlines advance, and it becomes idle."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ A, B = "192.0.2.1", "192.0.2.2"
 
 
 def rivalled(world: World) -> None:
-    """Somebody else writes the RRset again and again, until dnslb waits before it restores."""
+    """Let another writer overwrite the RRset repeatedly, until dnslb delays its repairs."""
     for last in range(7, 12):
         world.publish(WWW, f"203.0.113.{last}")
         world.feed(ZonesPossiblyChanged(("example.org",)))
@@ -33,7 +33,7 @@ def rivalled(world: World) -> None:
 
 @pytest.mark.parametrize("options", [{}, {"providers": ()}])
 def test_override_expires_on_time(options: dict[str, object]) -> None:
-    """With and without a provider: verdicts are shown, and steered, without one too."""
+    """Health states and overrides also work without a provider."""
     world = World(settings(balancer(WWW, A, B), **options)).start()
     world.vote_all("up")
     world.command("force-up", A, expires_wall=world.now.wall + 30)
@@ -44,7 +44,7 @@ def test_override_expires_on_time(options: dict[str, object]) -> None:
 
 
 def test_deadlines_keep_advancing_without_the_lease() -> None:
-    """What the lease holder alone may end is no reason for others to hurry."""
+    """An expiry that only the lease holder may act on must not cause a busy loop in the others."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)
@@ -104,7 +104,7 @@ def test_drain_raises_a_warning_before_it_expires() -> None:
 
 @pytest.mark.parametrize("where", ["read", "write"])
 def test_fenced_out_instance_stops_writing(where: str) -> None:
-    """Also while the elector has not given the lease up, and however often it is prolonged."""
+    """This also holds before the elector gives up the lease, however often that is extended."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)
@@ -124,7 +124,7 @@ def test_fenced_out_instance_stops_writing(where: str) -> None:
 
 
 def test_zone_without_managed_names_is_forgotten_with_its_alerts_and_held_changes() -> None:
-    """With its error, its held changes and its reads: nobody could ever end them."""
+    """Its error, held changes and reads could otherwise never be resolved."""
     old, new = balancer("www.old.org", A, B, max_withdraw=0.0), balancer(WWW, B)
     world = World(settings(old, new), zones=("example.org", "old.org")).start()
     world.vote_all("up")
@@ -145,7 +145,7 @@ def test_zone_without_managed_names_is_forgotten_with_its_alerts_and_held_change
 
 
 def test_follower_lists_no_held_changes() -> None:
-    """What is held is asked of the lease holder; here it would only grow old."""
+    """Held changes are requested from the lease holder; a follower's copy would become stale."""
     world = World(settings(balancer(WWW, A, B, max_withdraw=0.0))).start()
     world.vote_all("up")
     world.wait(5)
@@ -160,7 +160,7 @@ def test_follower_lists_no_held_changes() -> None:
 
 
 def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
-    """Were it in the same instant: what was under way then proves nothing."""
+    """Even if reported at the same instant, checks that were in flight prove nothing."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)
@@ -217,7 +217,7 @@ def test_change_of_the_healthy_set_increments_its_counter_once() -> None:
 
 
 def test_report_passes_only_through_stages_listed_in_the_architecture_doc() -> None:
-    """Who wants to understand a decision reads these files, and no others."""
+    """A reader who wants to understand a decision needs only these files."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)

@@ -1,4 +1,4 @@
-"""The rules of `safety.md` 2.1 to 2.3 and 3.1, one by one: the marker, before all else."""
+"""The fencing rules of `safety.md` 2.1 to 2.3 and 3.1: the marker is taken before any write."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_rule_2_2_marker_is_acquired_once_per_lease() -> None:
 def test_rule_2_2_missing_or_older_marker_is_reacquired(
     stands: FencingToken | None,
 ) -> None:
-    """A zone that was remade or restored concerns that zone alone, and no person."""
+    """Rule 2.2: a recreated or restored zone affects only that zone, and needs no operator."""
     world = two_zones()
     world.runs = frozenset({"r1.before", world.token.nonce})
     world.markers.pop("example.org")
@@ -97,7 +97,7 @@ def test_rule_2_2_missing_or_older_marker_is_reacquired(
 
 
 def test_rule_2_2_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None:
-    """It took the marker under our epoch and term, so one of the two has to stop."""
+    """Rule 2.2: the clone took the marker with our epoch and term, so one of the two must stop."""
     world = two_zones()
     world.runs = frozenset({"r1.before", world.token.nonce})
     copy = world.markers["example.org"] = world.token._replace(nonce="r2.copy")
@@ -249,7 +249,7 @@ def test_rule_3_1_a_zone_is_read_again_after_its_marker_was_taken_again() -> Non
 
 
 def test_rule_2_4_the_marker_is_taken_at_once_and_the_zone_read_after_the_wait() -> None:
-    """So that a predecessor that is not quite dead finds itself deposed meanwhile."""
+    """Rule 2.4: a predecessor that is still running is fenced out during the wait."""
     marked = Capabilities(marked=True, shared=True, write_s_max=10.0)
     world = World(settings(balancer(NAME, *THREE), capabilities=marked)).start(lease=False)
     world.vote_all("up")
@@ -264,7 +264,7 @@ def test_rule_2_4_the_marker_is_taken_at_once_and_the_zone_read_after_the_wait()
 
 
 class SlowFence(World):
-    """``taking``: tokens that were to be put into the marker, and no answer came."""
+    """A slow fence. ``taking`` has the tokens whose marker update has no response yet."""
 
     def _carry_out(self, intent: Action) -> Iterable[Event]:
         if not isinstance(intent, ClaimMarker):
@@ -274,7 +274,7 @@ class SlowFence(World):
 
 
 def test_rule_2_2_slow_marker_acquisition_is_requested_once_per_lease() -> None:
-    """The answer to an older lease's question is none to the newer one's."""
+    """Rule 2.2: the response to an older lease's request does not count for the newer lease."""
     world = SlowFence(settings(balancer(NAME, *THREE), capabilities=FENCED))
     world.start()
     world.wait(60)

@@ -1,4 +1,4 @@
-"""Thousands of names: what is urgent goes first, and what has not changed costs nothing."""
+"""With thousands of names, urgent work goes first and unchanged names cost nothing."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_failover_does_not_wait_for_new_names() -> None:
 
 
 def test_simultaneous_failures_are_evaluated_together_despite_queued_new_names() -> None:
-    """Of two deaths one may leave: that of the name which keeps a living address."""
+    """Of two failed addresses one may be withdrawn: that of the name which keeps a healthy one."""
     lone = balancer("lone.example.org", "192.0.2.3", when_all_down="none", min_published=0)
     world = started(lone, guard=GuardSettings(max_withdraw_total=0.3, total_from=1))
     configure(world, [balancer(OLD, A, B), lone, *others("old.example")])

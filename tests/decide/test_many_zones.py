@@ -1,4 +1,4 @@
-"""Changes that take many steps: each step is short, so others come between."""
+"""Large changes are split into short steps, so that other events are handled in between."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ COUNT = 130
 
 
 def world_of(share: float = 1.0) -> World:
-    """So many zones that planning them once takes several steps; all share an address."""
+    """Return a world with so many zones that planning takes several steps; all share an address."""
     zones = tuple(f"z{i}.example" for i in range(COUNT))
     shared = endpoint(f"tcp://{SHARED}:80")
     lbs = [
@@ -46,14 +46,14 @@ def left(world: World) -> int:
 
 
 def report(world: World, vote: int = DOWN) -> ReportArrived:
-    """``vote``: on the shared address."""
+    """Build a report with ``vote`` on the shared address."""
     monitors, now = world.settings.monitors, world.now
     votes = bytes(vote if m.host == SHARED else UP for m in monitors.monitors)
     return ReportArrived(Report("a1", monitors, votes, now.mono, now.wall))
 
 
 def test_withdrawals_complete_despite_repeated_stalls() -> None:
-    """Were everything planned anew after each stall, nothing would ever go out."""
+    """If planning restarted after each stall, nothing would ever be written."""
     world = world_of()
     for _ in range(60):
         # The agents are heard again, and there is time for one more step before the next stall.
@@ -87,8 +87,9 @@ def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> No
 
 
 def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> None:
-    """The writes are planned, and wait for the store. When that has answered, only a part of the
-    names have been looked at again."""
+    """The writes are planned and wait for the store. When it responds, only some of the names have
+    been evaluated again.
+    """
     world = world_of()
     world.hold_commits = True
     world.feed(report(world))
@@ -112,7 +113,7 @@ def test_many_writes_are_batched_into_few_state_store_records() -> None:
 
 
 def test_name_server_responses_do_not_delay_writes() -> None:
-    """After a failure the servers of all zones are asked, and the address may live again soon."""
+    """After a failure the servers of all zones are queried, and the address may recover soon."""
     world = world_of()
     sightings = ZoneResultBatch(
         tuple(PublicationChecked(VerificationReport(zone, unasked=("ns",))) for zone in world.zones)

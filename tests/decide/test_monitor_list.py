@@ -1,4 +1,4 @@
-"""When the monitor list is to be kept, and when it is left to whoever may write."""
+"""When an instance maintains the monitor list, and when it leaves that to the leader."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Laws that hold for all votes, orders and walks: nothing here knows an example.
+"""Properties that hold for all votes, overrides and event sequences.
 
-All vote vectors up to seven agents are enumerated; walks of events are drawn by hypothesis, the
-same ones each time.
+All vote vectors for up to seven agents are enumerated. Hypothesis generates the event sequences,
+the same ones in each run.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ def walks() -> st.SearchStrategy[list[tuple[object, ...]]]:
 
 
 class Walk:
-    """One world that is walked through, and the laws that it must keep after each step."""
+    """One world with random events, and the invariants that must hold after each step."""
 
     def __init__(self, **policy: object) -> None:
         self.policy = policy

@@ -1,6 +1,6 @@
-"""Walks through everything that can happen, each law checked after every step (`random_walk.Walk`).
+"""Random event sequences, with each invariant checked after every step (`random_walk.Walk`).
 
-Each seed is one walk, the same in every run; a failure prints its seed and the trail.
+Each seed gives the same sequence in every run. A failure prints its seed and its events.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The rules of `safety.md` 2.4, 3 and 4, one by one, each by its number."""
+"""The rules of `safety.md` 2.4, 3 and 4. Each test's docstring gives the number of its rule."""
 
 from __future__ import annotations
 
@@ -244,7 +244,7 @@ def test_rule_4_3_pause_takes_precedence_over_force_and_force_over_health() -> N
 
 
 def test_rule_4_3_force_takes_precedence_over_drain() -> None:
-    """Where the endpoints of one address have different orders."""
+    """Rule 4.3: the endpoints of one address have different overrides."""
     web, mail = "tcp://192.0.2.1:80", "tcp://192.0.2.1:25"
     world = World(settings(balancer(NAME, web, mail, *THREE[1:]))).start()
     world.vote_all("up")
@@ -313,7 +313,7 @@ def test_rule_1_8_plan_that_waited_for_its_commit_keeps_its_creation_time() -> N
 def test_rule_1_8_unchanged_plan_keeps_its_creation_time(
     also_dies: str, is_made_anew: bool
 ) -> None:
-    """So that the round of heartbeats that stored the decision confirms it, too."""
+    """Rule 1.8: the heartbeat round that stored the decision can then also confirm it."""
     world = started()
     world.hold_commits = True
     first, second, third = world.settings.agents

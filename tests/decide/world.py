@@ -1,6 +1,6 @@
-"""A small world around the controller: zones in memory, a store, agents, a clock; synchronous.
+"""A synchronous environment for the controller: in-memory zones, a store, agents and a clock.
 
-Carries intents out at once unless told to hold them back; nothing sleeps and nothing is random.
+It executes actions at once, unless a test defers them. Nothing sleeps and nothing is random.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoin
 
 
 def balancer(name: str, *endpoints: str | Endpoint, **policy: object) -> LoadBalancer:
-    """Endpoints as bare addresses (checked by tcp on port 80), URLs, or values."""
+    """Build a load balancer from bare addresses (checked by tcp on port 80), URLs or endpoints."""
     made = []
     for one in endpoints:
         if isinstance(one, Endpoint):
@@ -99,8 +99,9 @@ def balancer(name: str, *endpoints: str | Endpoint, **policy: object) -> LoadBal
 
 @cache
 def check_commands(step: str) -> None:
-    """`dnslbctl` takes each of its commands in the next step of an attention row. Other words may
-    follow them."""
+    """Assert that `dnslbctl` accepts each command in an alert's next step, ignoring
+    trailing words.
+    """
     for said in step.split("dnslbctl ")[1:]:
         words = [word.rstrip(",;") for word in said.replace("...", "1h").split()]
         refused = ""
@@ -116,13 +117,17 @@ def check_commands(step: str) -> None:
 
 @dataclass
 class World:
-    """``records``: what DNS holds, (name, type) → (ttl, values). ``fail_write``,
-    ``fail_read``, ``fail_fence``, ``fail_marker``, ``fail_commit``: what the next ones answer
-    instead; ``uncertain``: whether that is known of a commit.
-    ``serial_fell``: until the next write, as with a zone file.
-    ``fail_find``: why no zone can be asked for, until None is set. ``slow``: writes wait for
-    `finish_writes`. ``markers``: zone → the token in it, ``fences``: how often one was to be
-    taken."""
+    """A controller with in-memory DNS, store and agents.
+
+    - ``records``: the content of DNS, as (name, type) → (ttl, values).
+    - ``fail_write``, ``fail_read``, ``fail_fence``, ``fail_marker``, ``fail_commit``: the errors
+      that the next such operations return. ``uncertain``: whether a commit's outcome is in doubt.
+    - ``serial_fell``: the serial has decreased until the next write, as can happen with a zone
+      file.
+    - ``fail_find``: the error for every zone lookup, until it is set to None.
+    - ``slow``: writes wait for `finish_writes`.
+    - ``markers``: each zone's token. ``fences``: the number of attempts to take a marker.
+    """
 
     settings: Settings
     zones: tuple[str, ...] = ("example.org",)
@@ -184,7 +189,7 @@ class World:
         return Lease("here", FencingToken("owner", 1, term, nonce), clean_start=clean)
 
     def feed(self, event: Event) -> list[Action]:
-        """Steps, then carries out what came out until nothing more comes."""
+        """Pass events to the controller, and execute its actions until there are no more."""
         if isinstance(event, LeaseChanged) and event.lease is not None:
             self.token = event.lease.token
         seen: list[Action] = []
@@ -325,24 +330,24 @@ class World:
         return WriteEnded(WriteOutcome(plan, WriteReceipt()))
 
     def refuse_reads(self, sentence: str | None) -> None:
-        """Every read fails with this sentence, until None is given."""
+        """Fail every read with this message, until called with None."""
         self._reads_refused = sentence
 
     def refuse_writes(self, failure: Failure | None) -> None:
-        """Every write fails like this (counted in ``refused``), until None is given."""
+        """Fail every write with this error, counted in ``refused``, until called with None."""
         self._writes_refused = failure
 
     def lose_answers(self, landed: bool, count: int = 1) -> None:
-        """The next writes are sent and never answered; whether they were done, ``landed`` says."""
+        """Lose the responses to the next writes. ``landed`` is whether they are applied."""
         self._answers_lost.extend([landed] * count)
 
     def finish_read(self, reading: ZoneReading | None = None) -> None:
-        """Answers the oldest read that was held back: with what stands now, or with what stood."""
+        """Complete the oldest deferred read, with the zone's current or earlier content."""
         zone, names = self.reads_held[0].zone, self.reads_held.pop(0).names
         self.feed(ZoneRead(ReadOutcome(zone, reading or self._read(zone, names))))
 
     def finish_commits(self) -> None:
-        """The store answers what was held back, in order."""
+        """Complete the deferred commits, in order."""
         self.hold_commits = False
         held, self.commits_held = self.commits_held, []
         for commit in held:
@@ -355,7 +360,9 @@ class World:
             self.feed(self._write(plan))
 
     def vote(self, agent: str, votes: Mapping[str, str] | str, **options: object) -> None:
-        """``votes``: address → word, added to what the agent said before; or one word for all."""
+        """Report ``votes``: one for all addresses, or a mapping that updates the agent's last
+        report.
+        """
         said = self._votes.setdefault(agent, {})
         monitors = self.status.monitors
         for monitor in monitors.monitors:
@@ -375,7 +382,9 @@ class World:
             self.vote(agent, votes)
 
     def wait(self, seconds: float, keep_fresh: bool = True) -> None:
-        """Time passes; the controller is woken at its deadlines, agents repeat what they said."""
+        """Advance time, waking the controller at its deadlines while the agents repeat their
+        reports.
+        """
         end = self.now.mono + seconds
         every_s = 10.0 if seconds < 100 else 30.0
         refresh = self.now.mono + every_s
@@ -410,7 +419,7 @@ class World:
         return self.records.get(RRsetKey(name, rtype), (0, ()))[1]
 
     def publish(self, name: str, *values: str, rtype: str = "A", ttl: int = 60) -> None:
-        """Somebody writes into DNS by hand."""
+        """Change DNS externally."""
         key = RRsetKey(name, rtype)
         if values:
             self.records[key] = (ttl, tuple(sorted(values)))
@@ -418,7 +427,7 @@ class World:
             self.records.pop(key, None)
 
     def kinds(self) -> list[str]:
-        """The attention list, as kinds."""
+        """Return the kinds of the current alerts."""
         return [row.kind for row in self.status.attention]
 
     def held(self) -> list[str]:
@@ -426,15 +435,17 @@ class World:
 
 
 def provider(options: dict[str, object]) -> ProviderSettings:
-    """Takes what is said of it out of the options."""
+    """Build the provider's settings, removing its keys from the options."""
     names = {one.name for one in fields(ProviderSettings)} & options.keys()
     of_provider = {"kind": "memory", **{name: options.pop(name) for name in names}}
     return ProviderSettings(**of_provider)  # type: ignore[arg-type]
 
 
 def settings(*loadbalancers: LoadBalancer, **options: object) -> Settings:
-    """Three agents, a provider and no waiting between writes, unless said otherwise. ``options``:
-    also those of the provider."""
+    """Build settings that default to three agents, one provider and no delay between writes.
+
+    ``options`` may include the provider's.
+    """
     given: dict[str, object] = {
         "agents": ("a1", "a2", "a3"),
         "providers": (provider(options),),

@@ -1,4 +1,4 @@
-"""A TTL that the provider stores instead of ours is ours, and repeated repairs back off."""
+"""A TTL that the provider substitutes for ours is accepted, and repeated repairs back off."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is held stays visible until it is decided: alarms and open forms rest on it."""
+"""A held change stays visible until it is decided, because alerts and open forms depend on it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
 def held_world(**options: object) -> World:
-    """A and B are dead; one of them may leave, the other is held."""
+    """Return a world in which A and B are down: one may be withdrawn, and the other is held."""
     lbs = balancer(WWW, A, B, C, D, max_withdraw=0.25), balancer(API, C, D)
     world = World(settings(*lbs, **options)).start()
     world.vote_all("up")
@@ -53,7 +53,7 @@ def test_approval_during_a_stall_withdraws_exactly_the_held_addresses() -> None:
 
 
 def test_failure_during_a_stall_is_not_held_before_a_full_check_round() -> None:
-    """A withdrawal that only waits for a full round needs nobody."""
+    """A withdrawal that only waits for a full round needs no approval."""
     world = held_world()
     (held,) = world.held()
     world.feed(LoopStalled(3.0))
@@ -77,7 +77,7 @@ def test_held_change_stays_visible_while_agents_do_not_report(agents: tuple[str,
 
 
 def test_held_change_stays_visible_after_a_reload_that_changes_every_check() -> None:
-    """No agent knows the new checks yet, so no address has a verdict."""
+    """No agent has run the new checks yet, so every address's health is unknown."""
     world = held_world()
     (held,) = world.held()
     endpoints = [endpoint(f"http://{a}:80") for a in (A, B, C, D)]

@@ -1,4 +1,4 @@
-"""First contact, adoption, drift and rivals: what makes an RRset ours, and what never does."""
+"""Which RRsets are ours: unmanaged records, adoption, drift and competing writers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ A, B, C, D, FOREIGN = *(f"192.0.2.{i}" for i in range(1, 5)), "203.0.113.9"
 
 
 def test_unmanaged_record_is_not_adopted_while_health_is_unknown() -> None:
-    """While nothing is known, what is wanted is what stands; that does not make it ours."""
+    """With unknown health, the desired set equals the existing one, which does not make it ours."""
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, FOREIGN)
     world.start()
@@ -45,7 +45,7 @@ def test_unmanaged_record_is_not_adopted_while_all_endpoints_are_down() -> None:
 
 @pytest.mark.parametrize("edit", [(A,), (FOREIGN,), ()])
 def test_external_edit_while_health_is_unknown_is_still_drift(edit: tuple[str, ...]) -> None:
-    """The drift policy still holds when the verdicts are back."""
+    """The drift policy still applies when health is known again."""
     world = World(settings(balancer(WWW, A, B), drift="hold")).start()
     world.vote_all("up")
     world.wait(5)
@@ -59,7 +59,7 @@ def test_external_edit_while_health_is_unknown_is_still_drift(edit: tuple[str, .
 
 
 def drifted(policy: str, **options: object) -> World:
-    """Ours for a while; then somebody else puts an address in and takes one out."""
+    """Return a world in which another writer has added and removed an address of our RRset."""
     world = World(settings(balancer(WWW, A, B), drift=policy, **options)).start()
     world.vote_all("up")
     world.wait(5)
@@ -94,7 +94,7 @@ def test_drift_description_names_the_edit_even_among_many_addresses(
 
 
 def test_an_older_serial_is_raised_though_no_address_differs() -> None:
-    """Secondaries would ignore what somebody else changed in the zone."""
+    """Secondaries would otherwise ignore the other writer's changes to the zone."""
     world = World(settings(balancer(WWW, A, B), balancer("api.example.org", A))).start()
     world.vote_all("up")
     world.wait(5)
@@ -153,7 +153,7 @@ def test_report_policy_alerts_on_drift_without_reverting_it() -> None:
 
 
 def test_drift_approval_is_valid_for_one_repair_only() -> None:
-    """The approval is consumed by the write: the same edit a minute later asks again."""
+    """The write consumes the approval, so the same edit a minute later is held again."""
     world = drifted("hold")
     assert world.dns(WWW) == (A, FOREIGN)
     assert world.command("approve", *world.held()).ok
@@ -182,7 +182,7 @@ def test_adding_and_removing_the_same_address_have_different_change_ids() -> Non
 
 
 def test_approved_adoption_bypasses_the_guard_and_consumes_the_approval() -> None:
-    """What a person approved is what goes out, however small the budget."""
+    """An approved change is written as approved, however small the budget."""
     world = World(settings(balancer(WWW, A, B, max_withdraw=0.0)))
     world.publish(WWW, FOREIGN, "203.0.113.10")
     world.start()
@@ -206,7 +206,7 @@ def test_change_reason_says_that_it_replaces_an_unmanaged_record() -> None:
 
 
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
-    """Whether it landed or not, and whatever was wanted next."""
+    """This holds whether or not it was applied, and whatever is desired next."""
     for landed in (True, False):
         world = World(settings(balancer(WWW, A, B), drift="report")).start()
         world.vote_all("up")
@@ -224,7 +224,7 @@ def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
 def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
     landed: bool, drift: str
 ) -> None:
-    """Until the write has ended, what stands may be what it is to make."""
+    """Until the write has ended, DNS may already contain its result."""
     world = World(settings(balancer(WWW, A, B), drift=drift, upload_interval_s=1.0)).start()
     world.vote_all("up")
     world.wait(5)
@@ -247,7 +247,7 @@ def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
 def test_new_desired_state_during_an_in_flight_write_is_not_drift(
     landed: bool, drift: str, loses_lease: bool
 ) -> None:
-    """The later plan has its own intention; what the first one left is ours all the same."""
+    """The later plan has its own write intent, and the first one's result is still ours."""
     world = World(settings(balancer(WWW, A, B, C), drift=drift)).start()
     world.vote_all("up")
     world.wait(5)
@@ -267,8 +267,11 @@ def test_new_desired_state_during_an_in_flight_write_is_not_drift(
 
 
 def overlapping(drift: str = "report") -> World:
-    """A and B and C are published. A dies, and while that write is under way B dies, too: what
-    that needs is stored and sent behind it."""
+    """Return a world with two overlapping writes.
+
+    A, B and C are published. A fails, and B fails while that write is in flight. The second write
+    is stored and queued behind the first.
+    """
     world = World(settings(balancer(WWW, A, B, C, max_withdraw=1.0), drift=drift)).start()
     world.vote_all("up")
     world.wait(5)
@@ -285,7 +288,7 @@ def overlapping(drift: str = "report") -> World:
 
 
 def heir_of(world: World) -> World:
-    """Another instance, which knows what is stored and what stands in DNS, and no more."""
+    """Return another instance, which knows only the stored state and the content of DNS."""
     heir = World(world.settings, records=world.records, state=world.state, now=world.now)
     heir.start()
     heir.vote_all({A: "down", B: "down", C: "up"})
@@ -298,7 +301,9 @@ def heir_of(world: World) -> World:
 def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(
     landed: tuple[str, ...], drift: str
 ) -> None:
-    """The leader dies with two writes of one RRset under way; whichever of them were done."""
+    """The leader fails with two writes of one RRset in flight, of which any may have been
+    applied.
+    """
     world = overlapping(drift)
     world.publish(WWW, *landed)
     heir = heir_of(world)
@@ -309,8 +314,10 @@ def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(
 
 @pytest.mark.parametrize("b_state", ["up", "down"])
 def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_state: str) -> None:
-    """The first of two is answered and that is stored, while the second one is past the gate, and
-    perhaps not wanted any more, since B lives again."""
+    """The first write is confirmed and stored while the second has passed the gate.
+
+    The second may no longer be desired, because B has recovered.
+    """
     world = overlapping("report")
     first, world.waiting = world.waiting[0], []
     world.vote_all({B: b_state})
@@ -329,8 +336,10 @@ def test_record_that_matches_no_in_flight_write_is_still_drift() -> None:
 
 
 def test_write_intents_that_were_never_applied_are_forgotten() -> None:
-    """Verdicts that change a hundred times while nothing can be written leave no hundred answers
-    to what may stand there; and a reading that shows it as wanted ends them all."""
+    """A hundred health changes while writes fail do not leave a hundred stored intents.
+
+    A read that shows the desired records clears them all.
+    """
     world = World(settings(balancer(WWW, A, B, C, max_withdraw=1.0))).start()
     world.vote_all("up")
     world.wait(5)
@@ -385,7 +394,7 @@ def test_without_a_ttl_in_the_configuration_a_record_keeps_its_own() -> None:
 
 
 def test_records_shadowed_by_another_zone_stay_owned() -> None:
-    """Also when nothing is wanted there meanwhile, so that nothing seems to differ."""
+    """This also holds if nothing is desired there meanwhile, so that no difference is visible."""
     lb = balancer(WWW, A, B, when_all_down="none")
     world = World(settings(lb)).start()
     world.vote_all("up")

@@ -1,4 +1,4 @@
-"""What may go out: ownership, guard, pauses and gates, over a world that answers at once."""
+"""Which changes the planner allows, given ownership, the guard, pauses and the startup gate."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
 def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
-    """A better priority lives again: what the guard holds of the worse one is one episode."""
+    """A preferred priority recovers, and the guard holds the standby's withdrawal as one change."""
     spares = [endpoint(f"tcp://{a}:80", priority=1) for a in (B, C)]
     world = World(settings(balancer(WWW, endpoint(f"tcp://{A}:80"), *spares, max_withdraw=0.5)))
     world.start()
@@ -33,7 +33,7 @@ def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
 
 
 def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
-    """A would leave since AAAA lives; but what stands at AAAA is foreign and held."""
+    """A would be withdrawn because AAAA is healthy, but the AAAA record is unmanaged and held."""
     six = "2001:db8::1"
     world = World(settings(balancer(WWW, A, six)))
     world.publish(WWW, A)
@@ -52,7 +52,7 @@ def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
 
 
 def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
-    """What lives elsewhere turned while the write was under way: it is sent once."""
+    """Health elsewhere changes while the write is in flight, and the write is sent only once."""
     spare = endpoint(f"tcp://{C}:80", priority=1)
     lb = balancer(WWW, endpoint(f"tcp://{A}:80"), endpoint(f"tcp://{B}:80"), spare)
     world = World(settings(lb)).start()
@@ -68,7 +68,7 @@ def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
 
 
 def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
-    """The id is that of what is held: without what leaves anyway, on its way or gone."""
+    """The ID covers only what is held, not addresses that are withdrawn anyway."""
     world = World(settings(balancer(WWW, A, B, C, D, max_withdraw=0.25))).start()
     world.vote_all("up")
     world.wait(5)
@@ -83,7 +83,7 @@ def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
 
 
 def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever defect made it: the plan refuses itself."""
+    """The plan validates itself, whatever bug produced it."""
     world = World(settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"))).start()
     world.vote_all("up")
     world.wait(5)

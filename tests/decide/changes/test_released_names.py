@@ -1,4 +1,4 @@
-"""A load balancer leaves the configuration: its records stay until a person says otherwise."""
+"""A removed load balancer's records stay until the operator decides about them."""
 
 from __future__ import annotations
 
@@ -53,7 +53,9 @@ def test_alert_for_a_released_name_without_records_reports_no_addresses() -> Non
 
 
 def test_completed_deletion_does_not_apply_when_the_name_is_released_again() -> None:
-    """It ends with the deletion: a name that returns and leaves again is released, not deleted."""
+    """The approval ends with the deletion. A name that is added and removed again is only
+    released.
+    """
     world = released()
     assert world.command("release", OLD, delete=True).ok
     assert not world.dns(OLD)

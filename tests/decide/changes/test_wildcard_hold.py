@@ -1,4 +1,4 @@
-"""The first record at a name that a wildcard answers for needs approval or adopt-existing."""
+"""The first record at a name that a wildcard covers needs approval or adopt-existing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The withdrawal guard alone: budgets, windows, the latch and what is remembered of them."""
+"""The withdrawal guard in isolation: budgets, windows, the latch and their stored state."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def judge(
 
 @pytest.mark.parametrize("base", [1, 3, 10, 100, 1000])
 def test_percentage_limit_is_rounded_up_without_floating_point_error(base: int) -> None:
-    """7 % of 100 are 7, whatever binary fractions say."""
+    """7 % of 100 is 7, despite binary rounding."""
     for percent in range(100):
         asked = [withdrawal("w", base, percent / 100)]
         kept = judge(WithdrawalGuard(), asked, {"w": base}, GuardSettings(1.0), NOW)
@@ -57,7 +57,7 @@ def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None
 
 
 def test_repeated_withdrawal_of_one_address_counts_once() -> None:
-    """One address that leaves, returns and leaves again is one withdrawal."""
+    """An address that is withdrawn, republished and withdrawn again counts once."""
     guard = WithdrawalGuard()
     once = [withdrawal("w", 1, 0.1)]
     for later in range(0, 60, 10):
@@ -115,8 +115,10 @@ def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
 
 
 def test_unread_zones_count_toward_the_total_with_their_last_written_records() -> None:
-    """After a restart the first zone that answers must not be judged as if it were all: with
-    eight addresses in it no share would hold, and every zone after it would be free too."""
+    """After a restart, the first zone that is read must not be treated as the whole installation.
+
+    With eight addresses in it no percentage limit would apply, nor to any zone after it.
+    """
     zones = tuple(f"z{i}.org" for i in range(5))
     lbs = [
         balancer(f"www.{zone}", *[f"192.0.{i}.{j}" for j in range(1, 9)])
@@ -154,7 +156,9 @@ TWENTY = [f"192.0.2.{number}" for number in range(1, 21)]
 
 
 def test_a_rolling_restart_is_not_held() -> None:
-    """More addresses leave within a minute than may be away at once, and each returns."""
+    """More addresses are withdrawn within a minute than the limit allows at once, but each
+    recovers.
+    """
     world = twenty()
     for address in TWENTY:
         world.vote_all({address: "down"})
@@ -166,7 +170,7 @@ def test_a_rolling_restart_is_not_held() -> None:
 
 @pytest.mark.parametrize("returns", [0.0, 0.1, 0.5])
 def test_storm_of_failing_checks_withdraws_at_most_half(returns: float) -> None:
-    """Also if addresses return meanwhile, so that they do not count."""
+    """This also holds if addresses recover meanwhile, so that they no longer count."""
     luck = random.Random(7)
     for _ in range(5):
         world, state = twenty(), dict.fromkeys(TWENTY, "up")
@@ -188,7 +192,7 @@ def test_storm_of_failing_checks_withdraws_at_most_half(returns: float) -> None:
 
 
 def test_the_total_limit_holds_for_addresses_that_came_after_the_window_opened() -> None:
-    """One of two published addresses dies, and only then the other 18 are found alive."""
+    """One of two published addresses fails, and only then are the other 18 found healthy."""
     world = World(settings(balancer(NAME, *TWENTY))).start()
     world.vote_all(dict.fromkeys(TWENTY[:2], "up"))
     world.wait(5)

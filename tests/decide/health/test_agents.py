@@ -1,4 +1,4 @@
-"""Whose word counts now: freshness, clock skew, and which of two reports is the younger."""
+"""Which agents' reports count: freshness, clock skew and report ordering."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_added_agent_that_never_reports_raises_an_alert() -> None:
 
 
 def test_an_old_stored_report_does_not_replace_a_younger_live_one() -> None:
-    """Found late, at a reconnect: it is as old as its Time says."""
+    """A report that is found late, after a reconnect, has the age that its Time field gives."""
     world = started()
     for agent in ("a1", "a2"):
         world.vote(agent, {A: "down"}, stored=True, sent_wall=world.now.wall - 20)
@@ -67,7 +67,7 @@ def test_agent_votes_again_as_soon_as_its_clock_skew_is_corrected() -> None:
 
 
 def test_single_delayed_report_is_not_treated_as_clock_skew() -> None:
-    """Fifteen seconds on the way: as old as it is, and it counts as long as that allows."""
+    """A report that is fifteen seconds late has that age, and counts until it expires."""
     world = started()
     for agent in ("a1", "a2"):
         world.vote(agent, {}, sent_wall=world.now.wall)
@@ -98,7 +98,7 @@ def test_stored_report_from_the_same_second_replaces_the_previous_report() -> No
 
 
 def test_report_that_is_stale_on_arrival_is_shown_as_stale_not_as_missing() -> None:
-    """As behind a healthd whose clock was set back: reports come, and none of them counts."""
+    """Behind a healthd whose clock was set back, reports arrive but none of them counts."""
     world = started()
     world.vote("a1", {}, sent_wall=world.now.wall)
     world.vote("a1", {}, sent_wall=world.now.wall - 300)
@@ -193,7 +193,7 @@ def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
 
 
 def test_displayed_failure_reason_follows_the_latest_report() -> None:
-    """A server that was stopped comes back, and answers with an error."""
+    """A stopped server restarts, and responds with an error."""
     world = World(settings(balancer(WWW, A, B), agents=("a1",))).start()
     world.vote_all("up")
     world.wait(5)

@@ -1,4 +1,4 @@
-"""Agents that know their own blindness: who sees no anchor has no vote."""
+"""An agent that cannot reach any anchor has no vote."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How long a verdict must stand: cooldown, its ceiling, and how it wears off."""
+"""Flap damping: the cooldown, its upper limit and its decay."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ START = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
 def flapped(policy: Policy, times: int) -> tuple[FlapDamper, Now]:
-    """Lives, and is lost and returns ``times`` times, each as soon as it may."""
+    """Return an address that was healthy, and then flapped ``times`` times as fast as it could."""
     damper, now = FlapDamper(), START
     damper.set_state("up", now)
     damper.settle(policy, True, now)
@@ -60,7 +60,7 @@ def test_first_publication_is_not_counted_as_a_flap() -> None:
 
 @pytest.mark.parametrize("leader_is_first", [True, False])
 def test_a_follower_counts_a_flap_once(leader_is_first: bool) -> None:
-    """It hears what the leader has stored before or after it sees the loss itself."""
+    """The leader's stored state may arrive before or after the follower sees the failure itself."""
     policy = Policy()
     leader, now = flapped(policy, 1)
     follower, _ = flapped(policy, 1)
@@ -118,8 +118,10 @@ def waits(
     is_overridden: bool = False,
     restarts: bool = False,
 ) -> list[float]:
-    """How long it waits after each death, if it lives for so long each time. ``restarts``: dnslb
-    does, each time that the address has returned."""
+    """Return the delay after each failure, if the address stays healthy for these durations.
+
+    With ``restarts``, dnslb restarts after each recovery.
+    """
     damper, now, found = FlapDamper(), START, []
     damper.set_state("up", now)
     damper.settle(policy, True, now)

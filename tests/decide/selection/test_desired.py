@@ -89,7 +89,7 @@ def test_force_down_does_not_withdraw_the_last_published_address() -> None:
 
 
 def test_explanation_names_a_published_address_of_unknown_health() -> None:
-    """It stays in DNS, so "1 of 2 addresses healthy" would not explain the answer."""
+    """It stays in DNS, so "1 of 2 addresses healthy" would not explain the records."""
     decided = select(candidate(A, "healthy"), candidate(B, "unknown"))
     assert decided.sentence == (
         f"1 of 2 addresses healthy; {B} stays in DNS while its health is unknown"

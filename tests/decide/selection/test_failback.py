@@ -1,4 +1,4 @@
-"""`failback = "manual"`: what verdicts withdrew returns only when a person approves it."""
+"""With `failback = "manual"`, a failed address is published again only after approval."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_a_preferred_site_takes_over_again_only_on_approval() -> None:
 
 
 def test_recovered_standby_needs_no_approval() -> None:
-    """Its return changes nothing in DNS, and a later take-over needs all that live."""
+    """Its recovery changes nothing in DNS, and a later failover needs all healthy addresses."""
     world = live(at("fra", A), at("ams", B, 1), at("ams", C, 1))
     world.vote_all({A: "down"})
     world.wait(5)

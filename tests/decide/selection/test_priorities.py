@@ -17,8 +17,10 @@ HOSTS = {
 
 
 def replicas_then_primary() -> LoadBalancer:
-    """Patroni answers 200 at /replica or at /primary. Here each is at a host of its own, since
-    `World.vote` tells checks apart by their hosts."""
+    """Build the endpoints of Patroni, which returns 200 at /replica or at /primary.
+
+    Each check has its own host here, because `World.vote` distinguishes checks by host.
+    """
     return balancer(
         DB,
         *(endpoint(f"http://{HOSTS[a]['replica']}:8008/replica", a) for a in HOSTS),
@@ -106,7 +108,7 @@ def test_swapping_the_priorities_of_two_checks_changes_the_config_fingerprint(
 
 
 def test_enough_1_reports_healthy_while_one_address_is_up() -> None:
-    """Only the primary of a database answers at /primary, and after a failover only the new one."""
+    """Only a database's primary passes at /primary, and after a failover only the new one."""
     lb = balancer(DB, A, B, C, enough=1)
     world = World(settings(lb)).start()
     world.vote_all({A: "up", B: "down", C: "down"})

@@ -1,4 +1,4 @@
-"""Sites: an order on one holds for all endpoints there, and never leaves a name without service."""
+"""An override on a site applies to all its endpoints, and never leaves a name without service."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None
 
 
 def test_drained_site_stays_published_while_the_health_of_the_others_is_unknown() -> None:
-    """Unknown is not down, but it is no reason to rely on an address alone either."""
+    """Unknown is not down, but an address of unknown health cannot be relied on alone either."""
     world = live(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
     world.vote_all({AMS_1: "unknown"})
     assert world.command("drain", "site:fra").ok
@@ -141,7 +141,7 @@ def fail(world: World, endpoints: list[Endpoint]) -> None:
 
 
 def test_failure_of_one_whole_site_is_exempt_from_the_withdrawal_limit() -> None:
-    """8 of 12 addresses are more than the guard lets go without sites."""
+    """Without sites, the guard would not allow withdrawing 8 of 12 addresses."""
     world = live(balancer(WWW, *FRA, *AMS))
     fail(world, FRA)
     assert sorted(world.dns(WWW)) == [e.address for e in AMS]

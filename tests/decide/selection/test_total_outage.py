@@ -1,4 +1,4 @@
-"""Everything down, and back: what is published while endpoints die and return (`safety.md` 4.9)."""
+"""What is published while all endpoints fail and then recover (`safety.md` 4.9)."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def test_ten_minute_republish_window_keeps_running_across_a_restart() -> None:
 
 @pytest.mark.parametrize("together", [True, False])
 def test_total_outage_state_survives_a_restart(together: bool) -> None:
-    """Where all died at one instant, DNS never changed: that it is an outage is stored as well."""
+    """If all failed at one instant, DNS never changed, so the outage itself must be stored."""
     world = living_world(A, B, SIX)
     if together:
         world.vote_all("down")
@@ -175,7 +175,7 @@ def test_names_that_share_an_endpoint_are_evaluated_independently() -> None:
 
 
 def test_a_reload_during_the_outage_changes_nothing() -> None:
-    """Also where it changes every check, so that there is no verdict for a while."""
+    """This also holds if it changes every check, so that health is unknown for a while."""
     world = living_world(A, B, C)
     die_in_turn(world, A, B, C)
     changed = balancer(WWW, *(endpoint(f"http://{a}:80") for a in (A, B, C)))
@@ -189,7 +189,7 @@ def test_a_reload_during_the_outage_changes_nothing() -> None:
 
 
 def test_republished_addresses_are_withdrawn_after_the_outage_without_approval() -> None:
-    """It had left within its share. That the guard counts it again must not hold it now."""
+    """The first withdrawal was within the limit, so counting it again must not hold it now."""
     world = living_world(A, B, C, D, max_withdraw=0.25)
     die_in_turn(world, A, gap_s=61)
     die_in_turn(world, B, gap_s=61)
@@ -216,7 +216,7 @@ def test_what_the_guard_held_is_held_after_the_outage_too() -> None:
 
 
 def test_withdrawing_republished_addresses_counts_against_the_limit() -> None:
-    """Otherwise an outage would double what may leave within a window."""
+    """Otherwise an outage would double the withdrawals allowed in a window."""
     addresses = tuple(f"192.0.2.{i}" for i in range(1, 21))
     world = living_world(*sorted(addresses))
     die_in_turn(world, *addresses[:10], gap_s=0.1)
@@ -230,7 +230,7 @@ def test_withdrawing_republished_addresses_counts_against_the_limit() -> None:
 
 
 def test_address_withdrawn_with_approval_is_not_republished() -> None:
-    """An approved withdrawal is not one by verdicts alone, nor is that of a drained address."""
+    """Neither an approved withdrawal nor a drain counts as a withdrawal for health alone."""
     world = living_world(A, B, C, D, max_withdraw=0.25)
     world.vote_all({A: "down", B: "down"})
     assert world.command("approve", *world.held()).ok
@@ -279,7 +279,7 @@ def attention(world: World, kind: str) -> list[tuple[str, str]]:
 
 
 def test_losing_all_addresses_of_one_family_raises_a_warning() -> None:
-    """The name is served, and the status would be green: clients without IPv6 see nothing."""
+    """The name is served and the status would be green, but clients without IPv6 get no address."""
     world = living_world(A, B, SIX)
     assert attention(world, "family-down") == []
     world.vote_all({A: "down", B: "down"})
@@ -323,7 +323,7 @@ def test_replacement_with_unknown_health_raises_a_warning_after_a_minute() -> No
 
 
 def test_losing_an_address_family_of_a_standby_priority_raises_an_alert() -> None:
-    """Its addresses stand behind a dead one of the other family, and were published for it."""
+    """Its addresses were published as the standby for a failed address of the other family."""
     first, second, four = "2001:db8::1", "2001:db8::2", "192.0.2.2"
     spares = [
         endpoint(f"tcp://[{second}]:80", priority=1),

@@ -1,4 +1,4 @@
-"""Whose configuration is in force in DNS, and what another may change there unasked (rule 3.5)."""
+"""Which configuration is active in DNS, and what another may change without approval (rule 3.5)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ FOREIGN = "203.0.113.9"
 
 
 def ruled(*lbs: LoadBalancer, digest: str = "old", **options: object) -> World:
-    """All live, and the configuration that publishes them is in force."""
+    """Return a world in which all endpoints are healthy, and their configuration is active."""
     world = World(settings(*lbs, digest=digest, **options)).start()
     world.vote_all("up")
     world.wait(5)
@@ -31,7 +31,7 @@ def ruled(*lbs: LoadBalancer, digest: str = "old", **options: object) -> World:
 
 
 def heir(before: World, *lbs: LoadBalancer, digest: str = "new", **options: object) -> World:
-    """Another member, with another file, takes over; all live."""
+    """Let a member with another configuration take over, with all endpoints healthy."""
     made = settings(*lbs, digest=digest, **options)
     world = World(made, records=before.records, state=before.state, now=before.now)
     world.start()
@@ -118,7 +118,7 @@ def test_single_instance_never_holds_a_config_change() -> None:
 
 @pytest.mark.parametrize("agreed", [False, True])
 def test_active_config_is_stored_before_dns_is_written(agreed: bool) -> None:
-    """Whoever takes over in the middle must know by what was decided."""
+    """A member that takes over midway must know which configuration the decisions were based on."""
     world = heir(ruled(lb(A, B)), lb(A, B, C))
     world.hold_commits = True
     if agreed:
@@ -155,8 +155,9 @@ def test_config_activation_is_retried_after_a_store_failure() -> None:
 
 @pytest.mark.parametrize("ruling", [True, False])
 def test_failover_continues_while_a_config_cannot_be_activated(ruling: bool) -> None:
-    """An older member that is down may not understand it: what is stored is judged by, if that is
-    anything, and health is followed."""
+    """An older member that is down may not support it. The stored one, if any, applies
+    meanwhile.
+    """
     before = ruled(lb(A, B, C), digest="old" if ruling else "")
     world = World(settings(lb(A, B), digest="new"), records=before.records, state=before.state)
     world.refuse_in_force = "start the newer dnslb everywhere first"
@@ -212,7 +213,7 @@ def test_name_removed_by_a_reload_leaves_the_active_config() -> None:
 
 
 def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -> None:
-    """None of them takes back what another one put in force."""
+    """None of them reverts what another one activated."""
     api, mail = "api.example.org", "mail.example.org"
     world = heir(
         ruled(lb(A, B), balancer(api, A, B), balancer(mail, A, B)),
@@ -232,7 +233,7 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
 
 
 def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
-    """The leader's own change flows; what was held before is held on."""
+    """The leader's own change is applied, and changes that were already held stay held."""
     other, changed = "api.example.org", "mail.example.org"
     world = heir(
         ruled(lb(A, B, C), balancer(other, A, B), balancer(changed, A)),

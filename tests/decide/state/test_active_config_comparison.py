@@ -1,4 +1,4 @@
-"""What of a change two configurations that differ have alike, and what is remembered of each."""
+"""Which parts of a change two different configurations agree on, and what is stored about each."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.decide.state.test_active_config import FOREIGN, WWW, A, B, C, D, at, 
 
 
 def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> None:
-    """A wrong path in one file looks like death; it is no death of what is in force."""
+    """A wrong path in one file looks like a failure, but the active check has not failed."""
     world = heir(ruled(lb(at(A), at(B))), lb(at(A), at(B, path="typo")))
     world.vote_all({B: "down"})
     world.wait(5)
@@ -33,7 +33,7 @@ def test_unapproved_priority_change_moves_no_traffic() -> None:
 
 
 def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> None:
-    """Something else of the name differs."""
+    """The configurations differ in another setting of the name."""
     before = ruled(lb(at(A), at(B, 1), min_published=1))
     world = heir(before, lb(at(A), at(B, 1), up_after_s=4.0))
     world.slow = True
@@ -78,7 +78,7 @@ def test_overrides_and_drift_repair_work_while_a_config_change_is_held() -> None
 
 
 def test_drift_repair_and_drain_work_on_an_endpoint_whose_config_differs() -> None:
-    """It was published by the last writer: its return is no matter of the configuration."""
+    """The previous writer published it, so republishing it does not depend on the configuration."""
     world = heir(ruled(lb(at(A), at(B))), lb(at(A), at(B, path="other")))
     world.publish(WWW, A)
     world.command("sync")

@@ -1,4 +1,4 @@
-"""Names with plain addresses: what is learned of them, by whom, and what DNS does meanwhile."""
+"""Auto-detected checks: what is detected, by which instance, and what is published meanwhile."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 def see(world: World, answers: Answers, seconds: float = 5.0) -> None:
-    """All agents see this, also with the checks that follow from it."""
+    """Let all agents report these responses, also for the checks that are derived from them."""
     for _ in range(3):
         report(world, answers)
     for _ in range(int(seconds // 5)):
@@ -110,7 +110,7 @@ def test_404_from_all_servers_counts_as_down_until_the_learn_command() -> None:
 
 
 def test_temporary_certbot_listener_does_not_change_the_auto_detected_check() -> None:
-    """It answers at port 80 of a mail server for some seconds."""
+    """Certbot listens on port 80 of a mail server for a few seconds."""
     world = publishing(A, B)
     mail, certbot = (REFUSED, REFUSED), (REFUSED, "200")
     see(world, {A: mail, B: mail})

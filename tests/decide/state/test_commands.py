@@ -1,4 +1,4 @@
-"""What operators ask for: judged by the live state, refused with the arithmetic, or recorded."""
+"""Operator commands are validated against the current state, then refused or recorded."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SHARED = "http://10.0.0.1:8080/ready"
 
 
 def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> None:
-    """An override is of an endpoint, not of whatever else its monitor speaks for."""
+    """An override applies to an endpoint, not to others that share its monitor."""
     world = World(settings(balancer(WWW, endpoint(SHARED, A), endpoint(SHARED, B)))).start()
     world.vote_all("up")
     world.wait(5)
@@ -61,7 +61,7 @@ def test_second_drain_extends_the_expiry_of_the_first() -> None:
 
 
 def test_drained_endpoint_is_not_counted_as_down() -> None:
-    """Alerts tell by this number that a name lost endpoints."""
+    """Alert rules use this number to detect that a name has lost endpoints."""
     world = World(settings(balancer(WWW, A, B, "192.0.2.3"))).start()
     world.vote_all("up")
     world.wait(5)
@@ -87,7 +87,7 @@ def test_rejected_change_stays_listed_and_is_marked_as_dropped() -> None:
 def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
     url: str, leaves: str
 ) -> None:
-    """Its row would stand for ever, with a next step that is refused."""
+    """Otherwise its alert would stay forever, and recommend a command that is refused."""
     both = balancer(WWW, endpoint(url, A), endpoint(f"tcp://{B}:80"))
     other = balancer("api.example.org", "192.0.2.9")
     world = World(settings(both, other, download_interval_s=86400.0)).start()

@@ -1,4 +1,4 @@
-"""Endpoints that the configuration names without listing them: stored first, then in force."""
+"""Discovered endpoints take effect only after they are stored."""
 
 from __future__ import annotations
 

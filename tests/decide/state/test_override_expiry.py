@@ -1,4 +1,4 @@
-"""Orders that were given for some time, on machines whose wall clock is wrong (`safety.md` 5.6)."""
+"""Overrides expire correctly on machines whose wall clock is wrong (`safety.md` 5.6)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def set_clock(world: World, seconds: float) -> None:
 
 
 def booted(before: World, *, after_s: float, ahead_s: float = 0.0) -> World:
-    """The machine was off for ``after_s`` seconds, and its clock is wrong by ``ahead_s``."""
+    """Restart after ``after_s`` seconds of downtime, with a clock that is wrong by ``ahead_s``."""
     now = before.now._replace(wall=before.now.wall + after_s + ahead_s)
     world = World(before.settings, state=before.state, records=dict(before.records), now=now)
     world.start().vote_all("up")
@@ -72,7 +72,7 @@ def test_override_that_expired_during_downtime_is_lifted_a_minute_after_startup(
 
 
 def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> None:
-    """Without a battery it is 1970 after a boot. What ended meanwhile ends a minute later."""
+    """Without a battery, a boot starts in 1970. What expired meanwhile is lifted a minute later."""
     before = started()
     assert before.command("drain", A, expires_wall=before.now.wall + HOUR_S).ok
     world = booted(before, after_s=2 * HOUR_S, ahead_s=-50 * YEAR_S)

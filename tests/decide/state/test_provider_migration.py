@@ -1,4 +1,4 @@
-"""Rule 3.8 of `safety.md`: DNS is written at another place, and what was ours stays behind."""
+"""When the provider or its location changes, ownership does not move with it (`safety.md` 3.8)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def world_at(place: str, state: StoredState, *names: str, **options: object) -> 
 
 
 def left_at(place: str, *names: str, capabilities: Capabilities = MARKED) -> StoredState:
-    """What an instance stored that had published everything there."""
+    """Return the stored state of an instance that had published everything there."""
     world = world_at(place, StoredState(), *names, capabilities=capabilities).start()
     run(world)
     assert world.dns(NAME) == THREE
@@ -96,7 +96,7 @@ def test_ownership_after_relocation_is_decided_per_zone() -> None:
 
 
 def test_relocation_result_is_stored_before_the_ownership_marker_is_written() -> None:
-    """A crash between the two must not turn a first contact into a zone of ours."""
+    """A crash between the two must not turn unmanaged records into ours."""
     world = world_at("b", left_at("a"), capabilities=MARKED)
     world.publish(NAME, FOREIGN)
     world.hold_commits = True
@@ -164,7 +164,7 @@ def test_relocated_zone_is_not_written_until_its_marker_is_readable() -> None:
 def test_shared_directory_at_another_path_is_recognized_by_its_records(
     stands: tuple[str, ...],
 ) -> None:
-    """No marker tells, but what stands there does: an address that died is withdrawn."""
+    """There is no marker, but the records match, so a failed address is withdrawn."""
     world = world_at("b", left_at("a", capabilities=SHARED), capabilities=SHARED)
     world.publish(NAME, *stands)
     run(world.start(), THREE[0])

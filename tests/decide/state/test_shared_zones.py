@@ -1,5 +1,6 @@
-"""One zone at several providers: what is stored stays with the provider that it was meant for,
-whichever comes or goes, and whatever the order of their tables (`safety.md` 3.8)."""
+"""Stored state for a shared zone stays with its provider when providers are added, removed or
+reordered (`safety.md` 3.8).
+"""
 
 from __future__ import annotations
 
@@ -22,7 +23,7 @@ OUT, IN, NEW = (ProviderSettings("bind", n, (), FENCED, place=n * 2) for n in ("
 
 
 def configured(*providers: ProviderSettings, only_at: str = "") -> Settings:
-    """As a file is read, without a look at the state."""
+    """Build the settings as they are read from a file, without consulting the state."""
     at = [f"{WWW}@{one.name}" for one in providers if only_at in ("", one.name)]
     lbs = (balancer(name, *ALL, max_withdraw=0.25) for name in (at if providers[1:] else [WWW]))
     return settings(*lbs, providers=providers, owner_id="owner")
@@ -57,7 +58,7 @@ def restart(world: World, *providers: ProviderSettings) -> World:
 
 
 def hand_over(world: World, *providers: ProviderSettings) -> World:
-    """To a member that has followed from the beginning, and has keys of its own."""
+    """Hand over to a member that has followed from the start, and has its own keys."""
     member = _other(world, *(replace(one, place=f"{one.place}'") for one in providers))
     member.feed(SettingsChanged(member.settings))
     member.feed(StateLoaded(type(world.state)(), 0.0))
@@ -71,7 +72,7 @@ each_change = pytest.mark.parametrize("change", [reload, restart, hand_over])
 
 
 def names(world: World) -> dict[str, str]:
-    """What the name is called at each provider."""
+    """Return what the name is called at each provider."""
     zones = world.status.zones
     return {zones[lb.zone or ""].provider: name for name, lb in world.status.loadbalancers.items()}
 
@@ -151,7 +152,7 @@ def test_a_pause_stays_with_its_provider(change: Change) -> None:
 def test_state_without_a_provider_name_is_assigned_by_provider_location(
     before: ProviderSettings,
 ) -> None:
-    """As release 0.2.0 stores it."""
+    """Release 0.2.0 stores the state in this way."""
     world = started(before)
     assert world.command("drain", ALL[0]).ok
     checkpoint = replace(world.state.checkpoint, places={PLACE_OF_ALL: OUT.place})
@@ -333,7 +334,7 @@ def test_added_provider_inherits_the_drain_despite_store_failures() -> None:
 
 
 def test_state_without_locations_grants_no_ownership_but_drains_at_both_providers() -> None:
-    """As release 0.1.0 stores it."""
+    """Release 0.1.0 stores the state in this way."""
     world = started(replace(OUT, name=""))
     assert world.command("drain", ALL[0]).ok
     world.state = replace(world.state, checkpoint=replace(world.state.checkpoint, places={}))

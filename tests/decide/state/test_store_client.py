@@ -1,4 +1,4 @@
-"""What outlives the process, and what a commit that fails leaves behind."""
+"""Which state survives a restart, and the effects of a failed commit."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_any_successful_commit_resolves_the_store_alert() -> None:
 
 
 def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() -> None:
-    """In a cluster every commit under way fails with the lease, disk or no disk."""
+    """In a cluster, losing the lease fails every pending commit, even with a working disk."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)
@@ -144,7 +144,7 @@ def test_command_with_an_uncertain_commit_reports_an_unknown_outcome() -> None:
 
 
 def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
-    """With thousands of zones each takes long, and the same processor is needed for DNS."""
+    """With thousands of zones each commit is slow, and competes with DNS writes for the CPU."""
     store, now = StoreClient(), Now(1000.0, 1000.0, 1_700_000_000.0)
     store.load(StoredState(), 0.0, now, force=True)
 

@@ -1,4 +1,4 @@
-"""The status tells what clients get: failover times, long TTLs, and zones that were not read."""
+"""The status shows what clients get: failover times, long TTLs, and zones that were not read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A change that a person's order made names the order; one that the agents made names none."""
+"""A change caused by an override names that override; a change caused by health names none."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def opened() -> World:
 
 
 def last(world: World) -> str:
-    """What was applied last."""
+    """Return the last applied change."""
     texts = [text for kind, text in world.log if kind == "applied"]
     return texts[-1].removeprefix(f"{WWW} A: ")
 

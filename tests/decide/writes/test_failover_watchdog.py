@@ -1,4 +1,4 @@
-"""The guarantee of `safety.md`: a failed address leaves DNS, or a critical alert says why not."""
+"""The guarantee of `safety.md`: a failed address is withdrawn, or a critical alert explains why."""
 
 from __future__ import annotations
 

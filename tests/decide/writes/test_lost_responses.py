@@ -1,4 +1,4 @@
-"""Writes whose answer is lost: the next reading of the zone tells whether they were made."""
+"""If a write's response is lost, the next read of the zone shows whether it was applied."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def published(**options: object) -> World:
 
 
 def states(world: World) -> list[tuple[str, tuple[str, ...]]]:
-    """What became of the changes since A, B and C were published, newest first."""
+    """Return the states of the changes since A, B and C were published, newest first."""
     return [(one.state, one.after) for one in world.status.changes][:-1]
 
 
@@ -73,7 +73,7 @@ def test_only_the_in_flight_writes_that_took_effect_are_reported_as_applied(land
 
 
 def test_approval_is_consumed_by_a_write_whose_response_is_lost() -> None:
-    """The same foreign edit, made again, needs another approval."""
+    """The same external edit, made again, needs another approval."""
     world = published(drift="hold")
     for _ in range(2):
         world.publish(WWW, FOREIGN)

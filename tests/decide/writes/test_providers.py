@@ -28,7 +28,7 @@ INTERNAL = ProviderSettings("file", "internal", ("corp.example",), place="i")
 
 
 class Divided(World):
-    """``silent``: nothing that is asked about these zones is ever answered."""
+    """A world with several providers. Requests about the zones in ``silent`` never complete."""
 
     silent: tuple[str, ...] = ()
 
@@ -109,7 +109,7 @@ def test_changing_the_location_of_one_provider_makes_only_its_records_unmanaged(
 
 
 def test_a_zone_that_goes_to_another_provider_is_left_alone_at_the_old_one() -> None:
-    """The records here stand for those of the new provider, where somebody else made them."""
+    """These records represent those at the new provider, where another writer created them."""
     world = divided()
     world.start()
     run(world)

@@ -1,4 +1,4 @@
-"""Applied is not published: what is expected of the servers, and what their answers change."""
+"""An applied change counts as published only when the name servers return the expected records."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ KEY = RRsetKey(WWW, "A")
 
 
 def applied(**options: object) -> World:
-    """Two addresses published at ``www``, and nobody asked the servers yet."""
+    """Return a world with two addresses applied at ``www``, but not yet verified."""
     given = {"unverified": None, **options}
     world = World(settings(balancer(WWW, A, B), balancer(API, A, B), **given)).start()
     world.vote_all("up")
@@ -156,14 +156,14 @@ def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
 
 
 def restarted(world: World, **options: object) -> World:
-    """Another process takes over what was stored and what stands."""
+    """Start another process on the stored state and the same DNS."""
     given = {"unverified": None, **options}
     settings_ = settings(*world.settings.loadbalancers, **given)
     return World(settings_, records=world.records, now=world.now, state=world.state).start()
 
 
 def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
-    """A server that lagged before a restart lags after it, and somebody has to say so."""
+    """A server that lagged before a restart still lags after it, and that must be reported."""
     world = restarted(applied())
     assert world.expected[ZONE].keys() == {KEY, RRsetKey(API, "A")}
     expected = world.expected[ZONE][KEY]
@@ -181,7 +181,7 @@ def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
 
 
 def test_records_already_correct_at_first_start_are_verified() -> None:
-    """Nothing is written then, and the name servers may still answer something else."""
+    """Nothing is written then, but the name servers may still return something else."""
     before = applied()
     world = restarted(World(before.settings, records=before.records))
     assert KEY in world.expected[ZONE]
@@ -324,7 +324,9 @@ def test_response_may_differ_from_the_expected_only_by_order_or_a_lower_ttl() ->
 
 
 def many(count: int = 40) -> World:
-    """One address that so many zones share dies, and no write has ended yet."""
+    """Return a world in which an address of this many zones has failed, and no write has
+    finished.
+    """
     zones = tuple(f"z{i}.example" for i in range(count))
     lbs = [balancer(f"www.{zone}", f"10.0.0.{i + 1}", B) for i, zone in enumerate(zones)]
     guard = GuardSettings(max_withdraw_total=1.0)

@@ -1,4 +1,4 @@
-"""What the controller makes of the readiness check: alerts, and writes that block no other name."""
+"""How the controller handles readiness results: alerts, and writes that block no other name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Zone lookups that the provider asks to repeat after a wait."""
+"""Zone lookups that the provider defers are retried after the wait."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading and writing a zone that fails: back-off that grows, and that only success ends."""
+"""Failed reads and writes of a zone back off exponentially, until one succeeds."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_failing_writes_back_off_even_if_reads_succeed(kind: str) -> None:
 @pytest.mark.parametrize("kind", ["conflict", "temporary", "unknown", "refused"])
 @pytest.mark.parametrize("late", [False, True])
 def test_write_failure_alert_resolves_when_the_lease_is_lost(kind: str, late: bool) -> None:
-    """Also when it ends after the right to write is gone, as one that was cut off does."""
+    """This also holds for a write that fails after the lease is lost, as a cancelled one does."""
     world = published(A, B)
     world.refuse_writes(Failure(kind, "no"))  # type: ignore[arg-type]
     world.slow = late
@@ -57,7 +57,7 @@ def test_write_failure_alert_resolves_when_the_lease_is_lost(kind: str, late: bo
 
 
 def test_first_write_conflict_is_retried_immediately() -> None:
-    """Somebody else was quicker: read again and decide again."""
+    """Another writer was faster, so the zone is read and planned again."""
     world = published(A, B)
     world.fail_write.append(Failure("conflict", "the RRset is not as it was read"))
     world.vote_all({A: "down"})
@@ -66,7 +66,7 @@ def test_first_write_conflict_is_retried_immediately() -> None:
 
 
 def test_reload_retries_a_failed_write_immediately() -> None:
-    """Whoever reloads may have put right what went wrong: a password, a policy."""
+    """The reload may have fixed the cause, such as a password or a policy."""
     world = published(A, B)
     world.refuse_writes(Failure("refused", "not authorised"))
     world.vote_all({A: "down"})
@@ -113,7 +113,7 @@ def test_back_off_grows_and_is_bounded(kind: FailureKind, longest_s: float) -> N
 
 
 def test_zone_read_from_an_older_lease_is_not_used_for_writes() -> None:
-    """It may show what stood before the other writer's last word."""
+    """It may show the zone before the other writer's last change."""
     world = published(A, B)
     world.hold_reads = True
     world.command("sync")
@@ -133,7 +133,7 @@ def test_zone_read_from_an_older_lease_is_not_used_for_writes() -> None:
 
 @pytest.mark.parametrize("kind", ["conflict", "temporary", "refused"])
 def test_failure_of_an_obsolete_write_raises_no_alert(kind: str) -> None:
-    """Life returned while it was under way, and the zone is as wanted."""
+    """The endpoint recovered while the write was in flight, and the zone is as desired."""
     world = published(A, B)
     world.slow = True
     world.vote_all({A: "down"})
@@ -146,7 +146,7 @@ def test_failure_of_an_obsolete_write_raises_no_alert(kind: str) -> None:
 
 
 def test_obsolete_queued_plan_is_cancelled() -> None:
-    """A slow provider need not carry out what is over, only to have it undone."""
+    """A slow provider need not apply an obsolete change only to undo it."""
     world = published(A, B)
     world.slow = True
     world.vote_all({A: "down"})
@@ -182,7 +182,7 @@ def test_after_a_refusal_the_zone_is_read_again() -> None:
 
 
 def test_published_addresses_of_an_unread_name_are_unknown_not_empty() -> None:
-    """Others of its zone were: that is no reason to call it empty."""
+    """Other names of its zone were read, which does not make this one empty."""
     world = published(A, B)
     world.hold_reads = True
     world.settings = settings(balancer(WWW, A, B), balancer("api.example.org", "192.0.2.9"))

@@ -1,4 +1,4 @@
-"""One name that the provider refuses, among others that must go on."""
+"""A name that the provider rejects does not block the other names in its zone."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NAMES = [f"w{i}.example.org" for i in range(5)]
 
 
 class Picky(World):
-    """Refuses every plan that touches one of ``bad``; counts how often it was asked."""
+    """Refuses every plan that touches one of ``bad``, and counts its calls."""
 
     bad: tuple[str, ...] = ()
     asked = 0
@@ -42,7 +42,7 @@ def picky(*bad: str, kind: type[Picky] = Picky) -> Picky:
 
 
 def turn(world: World, vote: str) -> None:
-    """The first endpoint of each name."""
+    """Change the state of each name's first endpoint."""
     world.vote_all({pair(i)[0]: vote for i in range(5)})
 
 
@@ -135,7 +135,7 @@ def test_two_refused_names_stay_quarantined_until_they_are_accepted() -> None:
 
 
 class Cheap(Picky):
-    """May be asked often, as BIND."""
+    """A provider whose calls are cheap, as BIND's are."""
 
     def _write(self, plan: Plan) -> WriteEnded:
         ended = super()._write(plan)
@@ -158,7 +158,7 @@ def failed(world: World) -> list[str]:
 def test_refused_names_are_retried_within_seconds_if_provider_calls_are_cheap(
     count: int,
 ) -> None:
-    """Nothing tells that a zone was thawed, or that the server has another policy."""
+    """No event shows that a zone was thawed, or that the server's policy changed."""
     world = picky(*NAMES[:count], kind=Cheap)
     turn(world, "down")
     world.wait(300)
@@ -252,7 +252,7 @@ def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
 
 
 def test_a_family_that_is_refused_for_many_names_prevents_no_failover() -> None:
-    """Each name gets IPv6, and all share the endpoint that dies."""
+    """Each name gets IPv6, and all share the endpoint that fails."""
     names = [f"w{i}.example.org" for i in range(50)]
     shared = ("192.0.2.1", "192.0.2.2")
     world = OneFamily(settings(*[balancer(name, *shared) for name in names])).start()

@@ -1,4 +1,4 @@
-"""Between two writes to one zone changes gather, for longer while they go on."""
+"""Changes to a zone are batched between writes, and the delay grows while changes continue."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.decide.world import World, balancer, settings
 
 
 def pauses(upload_s, shortest_s, *waits_s):
-    """How long the zone rests after each write; each comes so long after the rest before it."""
+    """Return the pause after each write, which comes this long after the previous pause."""
     zone, now, found = ZoneState("example.org"), 1000.0, []
     for wait_s in (0.0, *waits_s):
         now = max(now, zone.may_write_at(upload_s)) + wait_s

@@ -1,4 +1,4 @@
-"""Finding the zones of many names: a zone is read for all of them, not for each."""
+"""Zone lookup for many names reads each zone once, not once per name."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ COUNT = 100
 
 
 class Seeker(World):
-    """A world in which whoever finds zones takes its time."""
+    """A world in which zone lookups are slow."""
 
     def find(self, seconds_each: float) -> list[Action]:
-        """Answers, one by one, what was asked at the start."""
+        """Complete the initial zone lookups one by one."""
         seen: list[Action] = []
         for name in self.asked:
             self.now = self.now.later(seconds_each)

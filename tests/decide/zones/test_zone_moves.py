@@ -1,4 +1,4 @@
-"""A name whose zone becomes another one: a part that is cut off, a part that is taken back."""
+"""A name moves to another zone when a subzone is delegated, or merged back into its parent."""
 
 from __future__ import annotations
 
@@ -16,8 +16,11 @@ FENCED = Capabilities(fenced=True, marked=True, shared=True)
 
 
 class Moving(World):
-    """``zones`` may be changed; what stood in a name's old zone is not in the new one, and no zone
-    is read or written for a name that is another's."""
+    """A world whose ``zones`` may change.
+
+    A name's records do not move to its new zone, and no zone is read or written for another zone's
+    name.
+    """
 
     def _serves(self, zone: str, name: str) -> bool:
         return max((z for z in self.zones if name.endswith(z)), key=len) == zone
@@ -72,7 +75,7 @@ def test_subdomain_that_became_its_own_zone_is_detected() -> None:
 
 
 def test_alert_for_a_new_child_zone_that_refuses_writes_reports_the_moved_name() -> None:
-    """What the server refuses there is only half of the story."""
+    """The refusal alone would not explain the problem."""
     world = moving(ORG)
     world.cut(ORG, SUB)
     world.fail_fence.extend([Failure("refused", "the key may not write here")] * 50)
@@ -89,7 +92,7 @@ def test_alert_for_a_new_child_zone_that_refuses_writes_reports_the_moved_name()
 
 
 def hide(world: World, *names: str) -> dict[RRsetKey, tuple[int, tuple[str, ...]]]:
-    """A new zone, which refuses us, answers for these names. Returns what stood there."""
+    """Shadow these names with a new zone that refuses our writes, and return their records."""
     world.zones = (*world.zones, SUB)
     left = {key: one for key, one in world.records.items() if key.name in names}
     for key in left:
@@ -136,8 +139,11 @@ def test_a_name_that_cannot_be_published_is_not_healthy(
 
 
 def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> None:
-    """An endpoint of all names died meanwhile. The guard counts the hidden names as published: for
-    those it saw alone, this would be too many withdrawals at once."""
+    """An endpoint of all names failed meanwhile.
+
+    The guard counts the shadowed names as published; relative to the others alone, the withdrawals
+    would exceed the limit.
+    """
     shared = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
     below = [f"n{i}.{SUB}" for i in range(8)]
     names = [*(f"n{i}.{ORG}" for i in range(4)), *below]
@@ -167,7 +173,7 @@ def test_child_zone_merged_into_its_parent_is_detected() -> None:
 
 
 def test_names_recover_when_a_missing_zone_reappears() -> None:
-    """Nobody serves it for a while: names stay where they are, and no other zone is bothered."""
+    """While no server has the zone, its names stay assigned to it, and no other zone is touched."""
     world = moving(ORG, SUB)
     world.cut(ORG)
     world.zones = (ORG, "example.net")
@@ -211,7 +217,7 @@ def test_startup_with_a_stale_stored_zone_finds_the_new_zone() -> None:
 
 
 def test_existing_record_in_the_new_zone_is_unmanaged() -> None:
-    """Neither drift to be put right nor an old possession: a first contact."""
+    """It is neither drift to repair nor a record that we own."""
     world = moving(ORG)
     world.cut(ORG, SUB)
     world.publish(ONE, "198.51.100.1")

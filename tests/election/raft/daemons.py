@@ -1,6 +1,6 @@
-"""Whole members in memory: all parts of an election, real stores on disk, streams in memory.
+"""Complete Raft electors with real stores on disk and in-memory streams.
 
-What the daemon would do for each (its workers, commands, events) is remembered for the test.
+Each one's calls to the daemon (workers, commands, events) are recorded for the test.
 """
 
 from __future__ import annotations
@@ -33,8 +33,11 @@ from dnslb.net.watchable import Watchable
 
 @dataclass(eq=False)
 class RaftDaemon:
-    """One member and its daemon. ``works``: seconds that the write under way still takes;
-    ``place``: where it runs, if not where its name says."""
+    """One member and its daemon.
+
+    ``works`` is the remaining time of the write in flight. ``place`` is its address, if that
+    differs from the default for its name.
+    """
 
     name: str
     directory: Path
@@ -163,10 +166,12 @@ class _LateSender(trio.abc.SendStream):
 
 @dataclass(eq=False)
 class RaftCluster:
-    """Houses that reach each other by their addresses, but for those in ``cut``. Nobody reaches
-    those in ``hidden``, who reach all others. ``first_members``: as `MemberOptions` has them.
-    ``late_s``: how long bytes are under way, one way. ``apart``: two that do not reach each
-    other."""
+    """Members on an in-memory network.
+
+    Those in ``cut`` are isolated. Those in ``hidden`` can connect to others, but not the reverse.
+    ``apart`` is a pair that cannot reach each other. ``late_s`` is the one-way latency, and
+    ``first_members`` is as in `MemberOptions`.
+    """
 
     directory: Path
     nursery: trio.Nursery
@@ -259,7 +264,7 @@ class RaftCluster:
         return trio.StapledStream(late, stream.receive_stream)
 
     async def _serve_scope(self, caller: RaftDaemon, stream: trio.abc.Stream) -> None:
-        """A process that dies closes its streams."""
+        """Serve a stream, and close it when the process is killed."""
         with trio.CancelScope() as scope:
             caller.serving.append(scope)
             await trio.sleep_forever()
@@ -271,12 +276,12 @@ class RaftCluster:
             await daemon.member.node.transport.accept(stream, b"")
 
     async def shut(self, daemon: RaftDaemon) -> None:
-        """As kill -9: nothing is said any more."""
+        """Stop the member as kill -9 would, without sending anything more."""
         daemon.scope.cancel()
         await trio.sleep(0.01)
 
     def isolate(self, daemon: RaftDaemon) -> None:
-        """Its streams end, and no new one comes about."""
+        """Close the member's streams, and prevent new ones."""
         self.cut.add(daemon.name)
         for other in self.daemons.values():
             if other.member_ is not None:
@@ -301,7 +306,7 @@ class RaftCluster:
 async def raft_cluster(
     directory: Path, *others: str
 ) -> AsyncIterator[tuple[RaftCluster, RaftDaemon]]:
-    """A cluster founded by ``a``, which leads it; the others were added as voters."""
+    """Run a cluster that ``a`` bootstrapped and leads, with the others added as voters."""
     async with trio.open_nursery() as nursery:
         made = RaftCluster(directory, nursery)
         first = await made.open("a", bootstrap=True)

@@ -1,4 +1,4 @@
-"""One member on a stage: the test plays all others, by hand, and moves the clock."""
+"""Runs one Raft member, while the test plays its peers and advances the clock."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ INCARNATION = "ab"
 
 
 class Lines:
-    """The machine: remembers what was applied; ``raises`` names what it chokes on."""
+    """A state machine that records the applied commands, and fails on those in ``raises``."""
 
     def __init__(self) -> None:
         self.lines: list[bytes] = []
@@ -71,8 +71,10 @@ def entry(index: int, term: int, data: bytes | None = None) -> RaftEntry:
 
 
 class Stage:
-    """``voters``: of the configuration that stands in the log as entry 2; "" for a node that
-    waits. The member itself is ``a``."""
+    """The member ``a`` under test.
+
+    ``voters`` is the configuration in log entry 2, or "" for a node that waits to be added.
+    """
 
     def __init__(
         self,
@@ -125,7 +127,7 @@ class Stage:
         return ticket
 
     def said(self, kind: type[Kind], peer: str | None = None) -> list[Kind]:
-        """All that the member ever sent of a kind, to one peer or to all."""
+        """Return all messages of a kind that the member has sent, to one peer or to all."""
         return [one for to, one in self.sent if isinstance(one, kind) and peer in (None, to)]
 
     # ---------------------------------------------------------------------- what others would do
@@ -135,7 +137,7 @@ class Stage:
             self.took(self.member.connected(peer, self.now))
 
     def lead(self, *voters: str) -> int:
-        """Elected by ``voters``, at once; returns the term."""
+        """Elect the member with the votes of ``voters``, and return the term."""
         self.connect(*voters)
         self.wait(10)
         term = self.member.term + 1
@@ -158,7 +160,7 @@ class Stage:
         number: int = 1,
         lease_s: float = 0.4,
     ) -> AppendEntriesReply | None:
-        """A leader's message, and the answer to it."""
+        """Deliver a leader's message, and return the reply."""
         message = AppendEntries(term, number, lease_s, 1, commit, prev, prev_term, entries)
         answers = [
             one for _, one in self.receive(leader, message) if isinstance(one, AppendEntriesReply)
@@ -166,7 +168,7 @@ class Stage:
         return answers[-1] if answers else None
 
     def answer(self, peer: str, *, upto: int | None = None, term: int | None = None) -> None:
-        """A member that has all, or up to an index, as its newest message asks."""
+        """Acknowledge the newest message to a peer, completely or up to an index."""
         newest = self.said(AppendEntries, peer)[-1]
         end = self.member.journal.last if upto is None else upto
         given = newest.term if term is None else term

@@ -1,4 +1,4 @@
-"""Wires that find each other in memory, and peers that a test plays by hand."""
+"""Transports that connect in memory, and peers that the test scripts."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SETTLED_S = 0.01
 
 @dataclass
 class Driver:
-    """Remembers what the wire told it."""
+    """Records the transport's callbacks."""
 
     us: LocalIdentity
     runs: list[str] = field(default_factory=lambda: ["01"])
@@ -71,7 +71,7 @@ def identity(one: str) -> LocalIdentity:
 
 @dataclass
 class Network:
-    """Wires by the address that they answer at; a dial makes a pair of streams."""
+    """Transports by their listening address. Each dial creates a pair of streams."""
 
     nursery: trio.Nursery
     wires: dict[str, Transport] = field(default_factory=dict)
@@ -110,7 +110,7 @@ async def network() -> AsyncIterator[Network]:
 async def raw(
     made: Transport, nursery: trio.Nursery, one: str, *, to: str = "a", incarnation: str = "ab"
 ) -> trio.abc.Stream:
-    """A peer played by hand, greeted."""
+    """Connect a scripted peer, and complete its handshake."""
     ours, theirs = trio.testing.memory_stream_pair()
     nursery.start_soon(made.accept, theirs)
     hello = Hello(one, to, "c1", incarnation, 1)

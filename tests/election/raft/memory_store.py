@@ -1,7 +1,7 @@
-"""A store in memory that can lose what was not yet durable, and can lie about that.
+"""An in-memory Raft store that loses unsynced data in a crash, and can fake a sync.
 
-The double of the disk in simulations. Law: `commit` is all or nothing, as sqlite's; what is not
-in `durable` when the machine stops is gone.
+It replaces the disk in simulations. `commit` is atomic, as in SQLite, and anything that is not in
+`durable` is lost when the machine stops.
 """
 
 from __future__ import annotations
@@ -17,13 +17,16 @@ from dnslb.errors import StoreError
 
 
 class PowerLost(BaseException):
-    """The machine stopped in the middle of a write; not an error that anybody handles."""
+    """The machine lost power during a write. The product never handles this exception."""
 
 
 class MemoryStore:
-    """``incarnation`` as of a directory. `lose_next`: the machine stops before the next commit is
-    durable (-1) or just after it, before anybody is told (+1). `lazy`: a disk that says "synced"
-    and is not: so many commits are lost with the power. `full`: the disk takes nothing more."""
+    """An in-memory store, with an ``incarnation`` like a directory's.
+
+    `lose_next` stops the machine before the next commit is durable (-1), or just after it but
+    before the caller learns of it (+1). `lazy` is the number of commits that are reported as synced
+    but lost in a power cut. `full` makes all writes fail.
+    """
 
     def __init__(self, incarnation: str = "ab") -> None:
         self.durable = StoredMember(incarnation, HardState(), (), None)
@@ -63,7 +66,7 @@ class MemoryStore:
         self.broken = True
 
     def reopened(self) -> MemoryStore:
-        """What a start finds after the power was lost."""
+        """Return the store as a restart finds it after a power cut."""
         again = MemoryStore(self.durable.incarnation)
         again.durable, again.lazy = self.durable, self.lazy
         again.runs = set(self.runs)

@@ -1,4 +1,4 @@
-"""A town of machines with nodes, in memory: what wires dial, and what outlives a process."""
+"""Simulated machines with Raft nodes: their addresses, and the state that survives a restart."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.election.raft.memory_store import MemoryStore
 
 @dataclass(eq=False)
 class RunningNode:
-    """One machine: its node, if it runs, and what outlives it."""
+    """One machine: its node, if that is running, and its persistent state."""
 
     id: str
     store: RaftStorage
@@ -152,7 +152,7 @@ class NodeCluster:
 
 @asynccontextmanager
 async def node_cluster(*others: str) -> AsyncIterator[tuple[NodeCluster, RunningNode]]:
-    """A cluster founded by ``a``, which leads it; the others joined."""
+    """Run a cluster that ``a`` bootstrapped and leads, and that the others joined."""
     async with trio.open_nursery() as nursery:
         made = NodeCluster(nursery)
         await made.start("a", found=True)

@@ -1,4 +1,4 @@
-"""What people read about members that are down or replaced: to follow the advice helps."""
+"""Alerts about members that are down or replaced, and that following their advice helps."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ COMMAND = re.compile(r"dnslbctl raft ([\w-]+) ([^;]+)")
 
 
 async def follow(daemon: RaftDaemon, step: str) -> None:
-    """Runs the commands in an advice."""
+    """Run the commands in an alert's advice."""
     for name, words in COMMAND.findall(step):
         await daemon.raft(name.replace("-", "_"), *words.split()[:2], "0")
 

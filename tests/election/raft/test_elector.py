@@ -1,4 +1,4 @@
-"""Whole members together, by a mock clock: who may write, what is replicated, who takes over."""
+"""Complete members on a mock clock: the write lease, replication and takeover."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ async def test_a_round_that_stored_the_decision_also_confirms_the_leader(
 
 
 async def test_lease_expires_unless_it_is_renewed(autojump_clock: Clock, tmp_path: Path) -> None:
-    """Not when the leader notices that nobody answers, which is later."""
+    """It does not wait until the leader notices the missing replies, which is later."""
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(1)
         made.isolate(a)
@@ -317,7 +317,7 @@ async def test_proposal_of_an_isolated_leader_has_an_uncertain_outcome(
 async def test_uncertain_proposal_that_commits_later_is_published(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The others have it; this one hears no answer."""
+    """The other members have the entry, but this one receives no reply."""
     async with raft_cluster(tmp_path, "b", "c") as (_, a):
         await trio.sleep(1)
         monkeypatch.setattr(a.member.node, "receive", lambda peer, message: None)

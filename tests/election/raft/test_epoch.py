@@ -1,4 +1,4 @@
-"""The epoch of a cluster, raised above a marker that a person said is to be followed."""
+"""The cluster's epoch is raised above a marker that the operator has approved taking over."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ Clock = trio.testing.MockClock
 async def test_raised_epoch_takes_effect_in_the_next_term(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """Above a marker that was seen, and no less than the wall clock; tokens do not change within a
-    term, whoever leads next has the new one, and a restart keeps it."""
+    """The epoch is above any marker that was seen, and at least the wall clock.
+
+    Tokens do not change within a term. The next leader uses the new epoch, and a restart keeps it.
+    """
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(0.5)
         before = a.lease

@@ -1,6 +1,6 @@
-"""The exact bytes that members send and store: other releases must go on reading them.
+"""The exact bytes that members send and store, which other releases must be able to read.
 
-Names in the code may change; a byte in here may not, unless the command version rises with it.
+Names in the code may change. These bytes may not, unless the command version is raised.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How members stand with the leader, as each of them shows it."""
+"""Each member's view of its peers' contact with the leader."""
 
 from __future__ import annotations
 

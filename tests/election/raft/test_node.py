@@ -1,4 +1,4 @@
-"""Nodes at work: real wires in memory, a mock clock, disks that can fail."""
+"""Raft nodes with real transports in memory, a mock clock, and disks that can fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Endpoints that die together are one outage, of which people are told in one row."""
+"""Endpoints that fail together are reported as one outage, in one alert."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def living(*lbs: LoadBalancer, **options: object) -> World:
 
 
 def farm(names: int = 10, each: int = 4) -> World:
-    """``192.0.NAME.ENDPOINT``."""
+    """Build names whose addresses are ``192.0.NAME.ENDPOINT``."""
     return living(
         *(
             balancer(f"lb{i}.example.org", *[f"192.0.{i}.{j}" for j in range(each)])
@@ -389,7 +389,7 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
 
 
 def test_two_outages_started_by_one_address_have_distinct_subjects() -> None:
-    """In one name it lives again, in the other it does not."""
+    """The address recovers in one name, but not in the other."""
     world = living(
         balancer(WWW, "http://192.0.2.1:80/", "192.0.2.2"), balancer(API, "192.0.2.1", "192.0.2.2")
     )

@@ -1,4 +1,4 @@
-"""One cause with many effects is one row for people."""
+"""One cause with many effects raises one alert."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The rules of the lease, each left out once: what the model must then catch.
+"""Ablations that each remove one lease rule; the model must detect them.
 
-Not options of the product: every ablation overrides one method of the test's own model.
+They are not options of the product: each overrides one method of the test's model.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from tests.election.raft.consensus.lease_model import LeaseModel
 
 
 class MixedLeases(LeaseModel):
-    """Members with short and long leases, as after a change of profile, one by one."""
+    """Members with short and long leases, as during a rolling change of the timing profile."""
 
     leases_s = (0.4, 1.0)
 
@@ -32,7 +32,7 @@ class StaticMixed(MixedLeases, Static):
 
 
 class CountsFromAnswer(Static):
-    """1.2: the lease counts from when the round was sent, not from when it was answered."""
+    """Removes rule 1.2: the lease runs from when the round was sent, not from its replies."""
 
     def read_acknowledgement(self, one: Member, message: Message) -> None:
         super().read_acknowledgement(one, message)
@@ -43,7 +43,7 @@ class CountsFromAnswer(Static):
 
 
 class NoDrift(Static):
-    """1.3: a promise is as long as the lease and the drift."""
+    """Removes rule 1.3: a promise lasts for the lease duration plus the clock drift."""
 
     def promise(self, one: Member, lease_s: float, *, entries_only: bool) -> None:
         at = one.clock(self.true_s)
@@ -52,14 +52,14 @@ class NoDrift(Static):
 
 
 class OwnLeaseForOthers(StaticMixed):
-    """1.3: a promise lasts as the round says, not as the member is configured."""
+    """Removes rule 1.3: a promise has the round's duration, not the member's configured one."""
 
     def promise(self, one: Member, lease_s: float, *, entries_only: bool) -> None:
         super().promise(one, one.book.lease_s, entries_only=entries_only)
 
 
 class NoWait(Static):
-    """1.4: a new leader waits for what its voters promised."""
+    """Removes rule 1.4: a new leader waits for its voters' promises."""
 
     def stand_book(self, one: Member, release: LeaseRelease | None) -> LeaseState:
         return replace(super().stand_book(one, release), waits_until=-math.inf)
@@ -69,14 +69,14 @@ class NoWait(Static):
 
 
 class WaitsForItselfOnly(Static):
-    """1.4: the promises of the others count."""
+    """Removes rule 1.4: the other members' promises count too."""
 
     def read_vote(self, one: Member, message: Message) -> None:
         pass
 
 
 class KeepsLeaseAfterRelease(Static):
-    """1.5: who asked another to stand does not write for the rest of its term."""
+    """Removes rule 1.5: after starting a transfer, a leader does not write again in its term."""
 
     def release(self, one: Member) -> LeaseRelease:
         release = super().release(one)
@@ -85,8 +85,10 @@ class KeepsLeaseAfterRelease(Static):
 
 
 class KeepsLeaseWithoutOwnPromise(Static):
-    """1.2 and 1.3: stepping down drops the lease, and a leader promises to itself what it asks of
-    the others. Seen only together: each of the two covers for the other."""
+    """Removes parts of rules 1.2 and 1.3, each of which makes up for the other.
+
+    Stepping down drops the lease, and a leader makes the promise that it requests of the others.
+    """
 
     def __init__(self, seed: int, nodes: int = 3) -> None:
         super().__init__(seed, nodes)

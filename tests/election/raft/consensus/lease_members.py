@@ -1,4 +1,4 @@
-"""Members and messages of the model of leases (`lease_model`): values, and no rule."""
+"""The member and message types of `lease_model`."""
 
 from __future__ import annotations
 

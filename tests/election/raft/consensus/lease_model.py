@@ -1,11 +1,11 @@
-"""An idealised raft around real lease books, with an adversary: the rules of `safety.md` 1.
+"""An idealised Raft with an adversary, which checks the real lease code against `safety.md` 1.
 
-Not the engine: logs are tuples, storage is perfect, messages may come at any later time, twice or
-never, members pause for as long as they like, and clocks differ by as much as is assumed.
+Unlike in the real engine, logs are tuples and storage is perfect. Messages may arrive at any later
+time, twice or never; members pause for any duration; and clocks drift by the assumed maximum.
 
-Law of the oracle: "nobody does anything any more" is a legal schedule, so two leases that would
-overlap from now on are a violation now. Each rule that can be left out is a method of its own,
-which an ablation overrides (`lease_ablations`).
+A schedule in which nothing else happens is legal, so two leases that would overlap in the future
+are already a violation. Each rule that can be removed is a separate method, which an ablation
+overrides (`lease_ablations`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MESSAGES_MAX = 40
 
 
 class LeaseModel:
-    """``leases_s``: what members are configured with, one drawn at each start."""
+    """The model. At each start, a member's lease duration is drawn from ``leases_s``."""
 
     leases_s: tuple[float, ...] = (1.0,)
     members_change = True
@@ -48,7 +48,9 @@ class LeaseModel:
             self.begin_led()
 
     def begin_led(self) -> None:
-        """Half of the art is a lease to break: somebody is elected, and heard by a majority."""
+        """Start with a leader whose lease a majority has acknowledged, so that there is one to
+        violate.
+        """
         one = self.members[min(self.members)]
         self.stand(one)
         for kind in ("ask", "vote", "append", "answer"):
@@ -100,11 +102,11 @@ class LeaseModel:
         return newest <= one.commit and one.log[one.commit][0] == one.term
 
     def late_release(self, one: Member, message: Message) -> bool:
-        """Whether a released leader's word may still serve."""
+        """Return whether an earlier lease release may still be used."""
         return message.term >= one.term
 
     def lose_contact(self, one: Member) -> None:
-        """A stream closed. For calm only: no promise changes."""
+        """Close a stream, which changes no promise."""
 
     # -------------------------------------------------------------------------------- oracle
 
@@ -304,7 +306,7 @@ class LeaseModel:
                 self.true_s = max(self.true_s, mark)
 
     def flush(self, since: int, share: float) -> None:
-        """Delivers at once a part of what was just sent, and of the answers to it."""
+        """Deliver some of the messages that were just sent, and some of their replies, at once."""
         for _ in range(2):
             new = self.messages[since:]
             del self.messages[since:]

@@ -1,10 +1,11 @@
-"""Every history of three voters with little time, breadth first, around real lease books.
+"""A breadth-first search of all short histories of three voters, using the real lease code.
 
-Not drift and not changes of members (`lease_model` draws those): clocks run alike, time comes in
-ticks, any voter may win at any time, and a message stays deliverable for ever, which covers
+Clock drift and membership changes are left to `lease_model`. Here clocks are equal, time advances
+in ticks, any voter may win at any time, and a message stays deliverable forever, which covers
 delay, reordering, duplication and loss.
 
-A state is a value; what cannot matter any more is cut off, so that equal futures are equal.
+States are values. Anything that can no longer matter is pruned, so that states with the same future
+compare equal.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class World(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """What one step does to a book; an ablation replaces one of them."""
+    """The effect of each step on a lease book. An ablation overrides one of these methods."""
 
     start: Callable[[str, int], LeaseState] = lambda one, at: LeaseState.started(
         one, at=at, lease_s=LEASE_S, largest_s=LEASE_S
@@ -84,8 +85,10 @@ class Found:
 
 
 def beginning(crashes: int) -> World:
-    """``a`` was elected by ``b``, which heard its first round; ``a`` does not know that yet. All
-    have been running for long: no promise is owed from a start."""
+    """Return the initial state: ``b`` elected ``a``, and received its first round.
+
+    ``a`` has no reply yet. All members have run for long enough that no startup promise remains.
+    """
     a, b, c = (LeaseState(one, LEASE_S, promised_until=-math.inf) for one in VOTERS)
     leader = (
         a.become_candidate(1, at=0)
@@ -104,7 +107,7 @@ def beginning(crashes: int) -> World:
 def search(
     rules: Rules, *, states_max: int, ticks: int = 3, terms: int = 3, crashes: int = 0
 ) -> Found:
-    """Stops at the first violation, with the way to it."""
+    """Search until the first violation, and return the steps that lead to it."""
     first = beginning(crashes)
     ways: dict[World, tuple[World, str] | None] = {first: None}
     edge, depth = [first], 0
@@ -239,8 +242,10 @@ def _delivery(rules: Rules, world: World, note: Note, terms: int) -> Iterator[tu
 
 
 def _cut(world: World, before: World) -> World:
-    """Forgets what has no effect any more: past promises, dead rounds, hopeless messages. So it
-    was done with ``before``, of which most is still there."""
+    """Prune what can have no more effect: expired promises, old rounds and obsolete messages.
+
+    ``before`` has already been pruned, and most of it is unchanged.
+    """
     at = world.at
     nodes = tuple(
         node if node is old and at == before.at else _cut_node(node, at)

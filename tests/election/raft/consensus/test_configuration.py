@@ -1,4 +1,4 @@
-"""Configurations: what they refuse to be, and which change may follow which."""
+"""Which membership configurations are valid, and which change may follow which."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A member as a whole: its lease, its votes, handing over, and what it tells about itself."""
+"""The Raft member as a whole: its lease, votes, leadership transfer and status."""
 
 from __future__ import annotations
 

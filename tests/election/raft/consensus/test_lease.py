@@ -1,4 +1,4 @@
-"""Each rule of the lease by its number in `safety.md`, one by one and by hand."""
+"""The lease rules of `safety.md`, step by step. Each test's docstring names its rule."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Random histories with drift, changes of members and leases of several lengths: one writer.
+"""Random histories with clock drift, membership changes and mixed leases have a single writer.
 
-A failure names its seed and the trail; `run(Model, seed, nodes)` repeats it.
+A failure prints its seed and its events; `run(Model, seed, nodes)` repeats it.
 """
 
 from __future__ import annotations

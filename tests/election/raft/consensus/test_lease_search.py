@@ -1,4 +1,4 @@
-"""Every short history of three voters: none has two writers, and each rule left out has one."""
+"""No short history of three voters has two writers, unless one of the lease rules is removed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The journal: what it hands to the store, and what it refuses to do to a log."""
+"""The Raft log: what it passes to the store, and which modifications it refuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames and greetings: any bytes in any pieces, limits before memory, and who may speak."""
+"""Frame and handshake decoding: arbitrary fragments, size limits, and authorized senders."""
 
 from __future__ import annotations
 

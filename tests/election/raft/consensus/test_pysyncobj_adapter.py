@@ -1,7 +1,7 @@
-"""The box around pysyncobj: what must never happen in it, and what it replaces.
+"""The pysyncobj adapter: which library code must never run, and what the adapter replaces.
 
-The attacks on pysyncobj itself show that its defects are real; when one of these tests fails with
-a newer pysyncobj, that one has mended it.
+The tests of the unmodified library show that its defects are real. If one of them fails with a
+newer pysyncobj, that release has fixed the defect.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ class Wire(Transport):  # type: ignore[misc]  # pysyncobj has no types
 
 
 class Bare:
-    """pysyncobj as it is, member ``a``; it shares the clock of the box."""
+    """The unmodified pysyncobj as member ``a``, on the adapter's clock."""
 
     def __init__(self, others: str) -> None:
         self.mono = 1000.0

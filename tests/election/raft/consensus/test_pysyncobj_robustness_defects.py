@@ -1,6 +1,7 @@
-"""The defects of pysyncobj 0.3.17, ten to eighteen, by their numbers in `decisions.md`.
+"""Regression tests for defects 10 to 18 of pysyncobj 0.3.17, as numbered in `decisions.md`.
 
-Each is attacked as it was found.
+They concern elections, snapshots, flow control and command results. Each test reproduces the
+original failure, and its docstring gives the defect's number.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""The defects of pysyncobj 0.3.17, one to nine, by their numbers in `decisions.md`.
+"""Regression tests for defects 1 to 9 of pysyncobj 0.3.17, as numbered in `decisions.md`.
 
-Each is attacked as it was found; the store's own tests try 4 and 5 on real files.
+They concern the safety of the log and of elections. Each test reproduces the original failure, and
+its docstring gives the defect's number. The store's tests cover 4 and 5 on real files.
 """
 
 from __future__ import annotations
@@ -138,7 +139,7 @@ def propose_alone(stage: Stage) -> None:
 def test_5_no_message_or_outcome_is_emitted_before_it_is_durable(
     voters: str, act: Callable[[Stage], None]
 ) -> None:
-    """Votes, acknowledgements and outcomes: with a disk that takes nothing, none gets out."""
+    """Defect 5: if the disk accepts no writes, no vote, acknowledgement or outcome is sent."""
     stage = Stage(voters)
     stage.wait(0 if len(voters) > 1 else 1)
     stage.connect("b")

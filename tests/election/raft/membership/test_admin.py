@@ -1,4 +1,4 @@
-"""Members come and go in stages, and no command leaves a cluster that could not elect."""
+"""Members join and leave in stages, and no command leaves a cluster unable to elect a leader."""
 
 from __future__ import annotations
 

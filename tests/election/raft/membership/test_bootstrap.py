@@ -1,4 +1,4 @@
-"""The first start of a cluster whose members are known, and what lost directories can do later."""
+"""Bootstrapping a cluster with known members, and the effect of losing directories later."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
 async def test_rule_5_3_the_first_lease_begins_after_any_of_an_older_cluster(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """Members may have lost directories in which they had just acknowledged one."""
+    """Rule 5.3: members may have lost directories in which they had just acknowledged a lease."""
     async with hosts(tmp_path) as made:
         for name in "abc":
             await made.open(name)
@@ -89,7 +89,7 @@ async def test_rule_5_3_the_first_lease_begins_after_any_of_an_older_cluster(
 async def test_member_that_lost_its_disk_waits_to_be_added(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """Also the founder, which would found a cluster if the others were new."""
+    """This includes the bootstrap member, which would create a cluster if the others were new."""
     async with hosts(tmp_path) as made:
         for name in "abc":
             await made.open(name)
@@ -164,7 +164,7 @@ async def test_host_that_fails_during_bootstrap_can_be_left_out(
 async def test_bootstrap_after_losing_all_disks_creates_a_new_epoch(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """So the markers of the first cluster refuse the second one (`safety.md` 5.3)."""
+    """The first cluster's markers therefore refuse the second one (`safety.md` 5.3)."""
     async with hosts(tmp_path) as made:
         epochs = set()
         for _ in range(2):
@@ -220,7 +220,7 @@ class Trouble:
                 shutil.rmtree(daemon.directory)
 
     async def _watch(self) -> None:
-        """At most one may write at any moment."""
+        """Check that at most one member may write at any moment."""
         while True:
             writing = []
             for daemon in self.made.daemons.values():

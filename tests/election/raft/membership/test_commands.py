@@ -1,4 +1,4 @@
-"""The twenty commands in clusters in memory: staged, and refused with the arithmetic."""
+"""The twenty admin commands on in-memory clusters: staging, and refusals with quorum figures."""
 
 from __future__ import annotations
 
@@ -199,7 +199,9 @@ async def test_removing_the_leader_is_completed_by_its_successor(
 async def test_removed_leader_gets_the_response_over_a_stream_its_successor_opened(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """The founder dialled the member that it added. Its stream must outlast the answer."""
+    """The bootstrap member dialled the member that it added. That stream must outlast the
+    response.
+    """
     async with raft_cluster(tmp_path, "b") as (made, a):
         await trio.sleep(0.5)
         await a.raft("leadership_transfer_to_server", "b", "b:1")

@@ -1,4 +1,4 @@
-"""Members that were taken out, or lost their directory: what they say, and what is said of them."""
+"""What is reported by and about members that were removed or lost their directory."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Clock = trio.testing.MockClock
 async def test_removed_member_reports_its_removal_and_who_requested_it(
     autojump_clock: Clock, tmp_path: Path, restarted: bool
 ) -> None:
-    """Whoever dialled the stream to it."""
+    """This holds whichever side opened the stream."""
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         c = made.daemons["c"]
         if restarted:
@@ -51,7 +51,7 @@ async def test_removed_member_reports_its_removal_and_who_requested_it(
 async def test_member_removed_while_down_learns_of_it_at_its_next_start(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """By whoever leads by then, since the others were told; and nothing of it once it is back."""
+    """Any later leader informs it, since all members know. Once it is back, nothing is reported."""
     async with raft_cluster(tmp_path, "b", "c", "d") as (made, a):
         c = made.daemons["c"]
         await made.shut(c)
@@ -85,7 +85,7 @@ async def test_member_removed_while_down_learns_of_it_at_its_next_start(
 async def test_refused_member_is_not_reported_as_unreachable(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """The refusal says what to do, and stays for as long as it is the newest that is known."""
+    """The refusal includes advice, and is shown for as long as it is the latest information."""
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         c = made.daemons["c"]
         await made.shut(c)

@@ -1,4 +1,4 @@
-"""What a command leaves behind that came to nothing: an add_voter, a transfer."""
+"""A failed add_voter or leadership transfer is rolled back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Copies of a member's directory: one process speaks for a member, and the others know which."""
+"""If a member's directory is cloned, its peers accept only one of the processes."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ async def test_clone_of_a_running_member_is_rejected(autojump_clock: Clock, tmp_
 async def test_rule_5_2_process_is_not_admitted_while_one_voter_objects(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """Nor with a voter that does not hear the member itself, and so does not object."""
+    """Rule 5.2: nor with a voter that has no contact with the member, and so does not object."""
     async with raft_cluster(tmp_path, "b", "c") as (made, _):
         await trio.sleep(2)
         copied(made)

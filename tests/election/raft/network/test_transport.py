@@ -1,4 +1,4 @@
-"""Streams between members, in memory and by a mock clock: greeting, one stream, bounds, ends."""
+"""Streams between members, on a mock clock: handshake, one stream per peer, limits and closing."""
 
 from __future__ import annotations
 
@@ -287,7 +287,7 @@ async def test_pending_greetings_are_limited_by_closing_the_oldest(
 async def test_streams_from_unknown_peers_are_limited_by_closing_the_oldest(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    """Whoever waits to be added does not know yet who will add it."""
+    """A node that waits to be added does not know yet which peer will add it."""
     async with network() as net:
         a = await net.add("a")
         net.drivers["a"].us = LocalIdentity("a", "ab", "", 1, configuration("bc"))

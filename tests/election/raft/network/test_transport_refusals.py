@@ -1,4 +1,6 @@
-"""Who is refused on either end of a stream, in which words; and probes, which leave no stream."""
+"""Which peers each end of a stream refuses, with which message; and probes, which keep no
+stream.
+"""
 
 from __future__ import annotations
 

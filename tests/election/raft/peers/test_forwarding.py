@@ -1,4 +1,4 @@
-"""Commands and questions that are asked of one member and answered by another, in memory."""
+"""Commands and queries that one member receives and forwards to another, in memory."""
 
 from __future__ import annotations
 
@@ -210,7 +210,9 @@ async def _shut_later(made: RaftCluster, daemon: RaftDaemon) -> None:
 async def test_request_to_a_stalled_leader_fails_soon_after_a_new_leader_is_elected(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """Its streams stand, and what was asked may be done: that much is said, and soon."""
+    """Its streams stay open and the request may have been executed, which the error reports
+    promptly.
+    """
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(0.5)
         b, began = made.daemons["b"].member, trio.current_time()

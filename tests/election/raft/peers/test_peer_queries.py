@@ -1,4 +1,4 @@
-"""What members tell each other about themselves, for people."""
+"""The status information that members request from each other for display."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ endpoints = ["tcp://192.0.2.1:443"]
 
 
 async def difference(tmp_path: Path, theirs: str) -> str:
-    """What ``a`` finds out of ``b``, which has the configuration ``theirs``."""
+    """Return the differences that ``a`` finds at ``b``, which has the configuration ``theirs``."""
     loader = Loader(tmp_path)
     there, here = (loader.load(text, MINIMAL) for text in (theirs, OURS))
     alerts, b = OwnAlerts(Board()), PeerPoller("b", refuse)

@@ -1,4 +1,4 @@
-"""Reports from member to member: ages, lists that differ, bounds, and no circles."""
+"""Relaying health reports between members: ages, differing lists, limits and loop prevention."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def report(agent: str, votes: bytes = bytes((UP, DOWN)), **more: object) -> Repo
 
 
 async def hand(given: Report, ours: MonitorList, later_s: float = 0.0) -> list[Report]:
-    """What another member, with its own list and clocks, makes of a report."""
+    """Return a report as another member decodes it, with its own list and clocks."""
     said: list[PeerMessage] = []
     here = ReportRelay(FakeClock(), lambda peer, aside: said.append(aside))
     here.connected("b")
@@ -213,7 +213,7 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
 async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """A voter that is not heard, or has not said it over this stream, agrees to nothing."""
+    """A voter that is unreachable, or has not announced a digest on this stream, does not agree."""
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         b = made.daemons["b"]
         for daemon in made.daemons.values():
@@ -263,8 +263,9 @@ async def test_leader_with_a_config_error_transfers_to_a_member_with_another_con
 
 
 def test_the_largest_report_of_the_largest_configuration_fits() -> None:
-    """So that nothing has to be cut or left out: a list, and a report with a message for each
-    check that may have one, all of four-byte letters."""
+    """Nothing needs truncating, even with a message of four-byte characters for each possible
+    check.
+    """
     ids = MonitorIdsMessage((ONE.id,) * ENDPOINTS_MAX)
     messages = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), "\U0001f600" * 200)
     worst = RelayedReport("a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, messages)
@@ -287,7 +288,7 @@ async def test_oversized_peer_message_is_dropped_and_logged_once(
 async def test_own_report_of_a_disconnected_member_is_marked_as_cut_off(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """Those of other agents, which it only handed on, grow old by themselves."""
+    """Reports that it only relayed for other agents expire by themselves."""
     async with raft_cluster(tmp_path, "b") as (made, a):
         b = made.daemons["b"]
         for daemon in (a, b):

@@ -1,4 +1,4 @@
-"""A snapshot for a backup is never empty, and says if it may be stale."""
+"""A backup snapshot is never empty, and is marked if it may be stale."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decisions recorded by what they changed: the same memory in a few bytes, safe after each step."""
+"""Decisions are logged as small diffs, which give the same state and are safe after each step."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def memory(later_s: float = 0.0) -> GuardMemory:
 
 
 def now(machine: ReplicatedStateMachine) -> GuardMemory:
-    """What a new leader takes over, with all ages as of the newest record."""
+    """Return the state that a new leader takes over, with all ages as of the newest record."""
     guard, past_s = machine.state.checkpoint.guard, machine.anchor_age_s
     window = guard.window
     return GuardMemory(
@@ -186,7 +186,9 @@ def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
 def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Nothing was written yet, so all of it is asked for again; the budget is spent once."""
+    """Nothing was written yet, so all of it is requested again, but the budget is spent
+    only once.
+    """
     monkeypatch.setattr(decision_diff, "ROWS_MAX", 7)
     lbs = [f"www{n}.example.org" for n in range(60)]
     shared, settings = frozenset({"192.0.2.1"}), GuardSettings(max_withdraw_total=0.5)

@@ -1,4 +1,4 @@
-"""What is left of a cluster becomes a new one, which the old one can never be taken for."""
+"""Recovery creates a new cluster from a survivor, and the old cluster cannot be mistaken for it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A machine that gets another name: its member goes on, and no cluster is founded beside it."""
+"""After a host is renamed, its member continues, and no second cluster is bootstrapped."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def test_container_with_a_new_hostname_reuses_the_most_recent_instance_id(
 def test_instance_id_is_not_taken_from_cloned_running_or_backup_directories(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, beside: str
 ) -> None:
-    """Of a cloned machine, of members that run here, too, and of backups."""
+    """These come from a cloned machine, from other members on this host, and from backups."""
     renamed(monkeypatch, "web-2")
     if beside == "another address":
         founded(tmp_path, "web-1", "127.0.0.2:7648")

@@ -1,4 +1,4 @@
-"""The store against what machines do: kill -9, a full disk, a torn or rotten file, two starts."""
+"""The SQLite store under kill -9, a full disk, a torn or corrupt file, and a double start."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_first_start_creates_a_unique_persistent_incarnation_id(tmp_path: Path) 
 
 
 def test_a_store_that_is_in_use_can_be_copied(tmp_path: Path) -> None:
-    """What stands in its write-ahead log belongs to it."""
+    """The copy includes the content of its write-ahead log."""
     stored, copy = written(tmp_path), tmp_path / "copy"
     copy.mkdir()
     store = SqliteStore(tmp_path)
@@ -187,7 +187,7 @@ def start_writer(directory: Path, *arguments: str) -> subprocess.Popen[str]:
 
 
 def check_written(stored: StoredMember, index: int, term: int) -> None:
-    """All that was said to be durable is there, and nothing of it is torn."""
+    """Check that everything reported as durable is present and intact."""
     assert stored.hard_state.term >= term
     assert stored.entries[-1].position >= index
     for entry in stored.entries:

@@ -1,4 +1,4 @@
-"""The replicated state: commands there and back, all or nothing, and snapshots."""
+"""The replicated state machine: command encoding, atomicity and snapshots."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def test_snapshot_restores_the_complete_state() -> None:
 
 
 def test_highest_applied_command_version_is_kept_in_snapshots() -> None:
-    """A snapshot remembers it; one of before there were languages knows the first."""
+    """A snapshot from before command versions existed counts as the first version."""
     machine, other = ReplicatedStateMachine(), ReplicatedStateMachine()
     machine.apply(3, to_bytes(CHANGES, by="n1", wall=1.0))
     assert (version_needed(CHANGES), machine.language) == (1, 1)
@@ -194,7 +194,9 @@ def test_incomplete_split_command_has_no_effect() -> None:
 async def test_auto_detected_checks_are_stored_only_once_all_members_support_them(
     autojump_clock: trio.testing.MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The language that they share stays: a member can go back to the release before."""
+    """The shared command version stays the same, so a member can roll back to the
+    previous release.
+    """
     learned = RecordAutoChecks(
         {"www.example.org": StoredAutoCheck(AutoCheck("https", 443), ("192.0.2.1",))}
     )

@@ -1,4 +1,4 @@
-"""A member's store under load, in a process of its own: says each index once it is durable.
+"""A process that writes to a Raft store, and prints each index once it is durable.
 
 Not a test. ``python -m tests.election.raft.storage.writer_process DIRECTORY [BYTES_MAX]``;
 ``BYTES_MAX`` is the size at which the system refuses to let a file grow, as a full disk does.
