@@ -320,7 +320,7 @@ def test_only_an_open_console_loads_textual(
     assert_none(module for module in loaded if _below(module, "dnslbctl.console"))
 
 
-def test_the_daemon_loads_no_election_or_provider_that_was_not_asked_for() -> None:
+def test_daemon_loads_only_the_configured_election_and_provider() -> None:
     loaded = modules_loaded_by("-c", "import dnslb.cli.main")
     heavy = {"kubernetes", "urllib3", "pysyncobj", "octodns", "textual", "cryptography"}
     heavy |= {"yaml", "tomli_w"}

@@ -56,7 +56,7 @@ def test_observer_measures_failover_and_recovery_time() -> None:
     assert (observer.counts.healthy_missing, observer.counts.dead_again) == (0, 0)
 
 
-def test_wrong_answers_are_counted() -> None:
+def test_wrong_responses_are_counted() -> None:
     observer = Observer()
     observer.see(frozenset({1, 2, 3}), 0.0)
     observer.begin()

@@ -41,7 +41,8 @@ def fenced(**options: object) -> World:
     return started(capabilities=FENCED, **options)
 
 
-def test_rule_2_1_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
+def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
+    """Rule 2.1 of `safety.md`."""
     world = fenced()
     world.markers["example.org"] = world.token._replace(term=1, nonce="n2")
     world.vote_all({"192.0.2.1": "down"})
@@ -58,7 +59,8 @@ def test_rule_2_1_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     assert "resigned" not in world.kinds()
 
 
-def test_rule_2_2_marker_is_acquired_once_per_lease() -> None:
+def test_marker_is_acquired_once_per_lease() -> None:
+    """Rule 2.2 of `safety.md`."""
     world = fenced()
     assert world.markers == {"example.org": world.token}
     world.wait(900)
@@ -78,7 +80,7 @@ def test_rule_2_2_marker_is_acquired_once_per_lease() -> None:
     [None, FencingToken("owner", 0, 0, "a person's"), FencingToken("owner", 1, 0, "r1.before")],
     ids=["gone", "adopted", "restored"],
 )
-def test_rule_2_2_missing_or_older_marker_is_reacquired(
+def test_missing_or_older_marker_is_reacquired(
     stands: FencingToken | None,
 ) -> None:
     """Rule 2.2: a recreated or restored zone affects only that zone, and needs no operator."""
@@ -96,7 +98,7 @@ def test_rule_2_2_missing_or_older_marker_is_reacquired(
     assert {*world.kinds()} == {"drift-restored", "outage", "degraded"}
 
 
-def test_rule_2_2_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None:
+def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None:
     """Rule 2.2: the clone took the marker with our epoch and term, so one of the two must stop."""
     world = two_zones()
     world.runs = frozenset({"r1.before", world.token.nonce})
@@ -111,7 +113,8 @@ def test_rule_2_2_marker_from_a_cloned_state_directory_fences_this_instance_out(
     assert "dnslb fence reset ZONE --config FILE" in row.next
 
 
-def test_rule_2_3_foreign_marker_blocks_writes_only_in_its_zone() -> None:
+def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
+    """Rule 2.3 of `safety.md`."""
     world = two_zones()
     world.markers["example.org"] = THEIRS
     world.vote_all({"192.0.2.1": "down"})
@@ -122,7 +125,8 @@ def test_rule_2_3_foreign_marker_blocks_writes_only_in_its_zone() -> None:
     assert "dnslb adopt example.org --config FILE" in row.sentence
 
 
-def test_rule_2_3_a_foreign_marker_is_noticed_before_a_failover() -> None:
+def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
+    """Rule 2.3 of `safety.md`."""
     world = two_zones()
     world.markers["example.org"] = THEIRS
     world.feed(ZonesPossiblyChanged(("example.org",)))
@@ -135,9 +139,10 @@ def test_rule_2_3_a_foreign_marker_is_noticed_before_a_failover() -> None:
 
 
 @pytest.mark.parametrize("stands", [THEIRS, None], ids=["foreign", "gone"])
-def test_rule_2_2_periodic_read_checks_the_marker_if_writes_are_not_fenced(
+def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     stands: FencingToken | None,
 ) -> None:
+    """Rule 2.2 of `safety.md`."""
     world = two_zones(Capabilities(marked=True, shared=True))
     world.wait(900)
     assert (world.kinds(), world.fences) == ([], 2)
@@ -151,7 +156,8 @@ def test_rule_2_2_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     assert (world.resigned, world.dns(NAME)) == ([], THREE)
 
 
-def test_rule_2_2_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
+def test_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
+    """Rule 2.2 of `safety.md`."""
     world = two_zones()
     world.markers["example.org"] = world.token._replace(term=1, nonce="n2")
     world.feed(ZonesPossiblyChanged(("example.org",)))
@@ -159,7 +165,8 @@ def test_rule_2_2_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
     assert world.kinds()[0] == "resigned"
 
 
-def test_rule_2_2_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None:
+def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None:
+    """Rule 2.2 of `safety.md`."""
     world = two_zones()
     before = world.kinds()
     world.feed(ZonesPossiblyChanged(("example.org", "example.net")))
@@ -174,7 +181,8 @@ def test_rule_2_2_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing(
     assert (world.dns(NAME), world.fences) == (THREE[1:], 2)
 
 
-def test_rule_2_2_newer_marker_found_during_acquisition_fences_out_without_retry() -> None:
+def test_newer_marker_found_during_acquisition_fences_out_without_retry() -> None:
+    """Rule 2.2 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE), capabilities=FENCED))
     world.markers["example.org"] = FencingToken("owner", 1, 5, "n9")
     world.start()
@@ -183,7 +191,8 @@ def test_rule_2_2_newer_marker_found_during_acquisition_fences_out_without_retry
     assert (world.applied, world.fences, len(world.resigned)) == ([], 1, 1)
 
 
-def test_rule_2_2_marker_acquisition_with_unknown_outcome_is_retried() -> None:
+def test_marker_acquisition_with_unknown_outcome_is_retried() -> None:
+    """Rule 2.2 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE), capabilities=FENCED))
     world.fail_fence.append(Failure("unknown", "sent, and no answer came"))
     world.start()
@@ -192,7 +201,8 @@ def test_rule_2_2_marker_acquisition_with_unknown_outcome_is_retried() -> None:
     assert (world.dns(NAME), world.fences) == (THREE, 2)
 
 
-def test_rule_2_3_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
+def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
+    """Rule 2.3 of `safety.md`."""
     balancers = balancer(NAME, *THREE), balancer("www.example.net", "192.0.2.9")
     world = World(settings(*balancers, capabilities=FENCED), ("example.org", "example.net"))
     world.markers["example.org"] = THEIRS
@@ -211,7 +221,8 @@ def test_rule_2_3_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -
     assert world.dns(NAME) == THREE
 
 
-def test_rule_3_1_the_marker_is_taken_before_the_zone_is_read() -> None:
+def test_the_marker_is_taken_before_the_zone_is_read() -> None:
+    """Rule 3.1 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE), capabilities=FENCED))
     world.fail_fence.append(Failure("temporary", "the server is busy"))
     intents: list[Action] = world.start(lease=False).feed(LeaseChanged(world.lease()))
@@ -223,7 +234,8 @@ def test_rule_3_1_the_marker_is_taken_before_the_zone_is_read() -> None:
     assert world.dns(NAME) == THREE
 
 
-def test_rule_3_1_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
+def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
+    """Rule 3.1 of `safety.md`."""
     world = fenced()
     world.hold_reads = True
     world.command("sync")
@@ -238,7 +250,8 @@ def test_rule_3_1_zone_read_before_the_marker_was_acquired_is_read_again() -> No
     assert world.markers["example.org"].term == 1
 
 
-def test_rule_3_1_a_zone_is_read_again_after_its_marker_was_taken_again() -> None:
+def test_a_zone_is_read_again_after_its_marker_was_taken_again() -> None:
+    """Rule 3.1 of `safety.md`."""
     world = started(capabilities=Capabilities(marked=True, shared=True))
     world.hold_reads = True
     del world.markers["example.org"]
@@ -248,7 +261,7 @@ def test_rule_3_1_a_zone_is_read_again_after_its_marker_was_taken_again() -> Non
     assert len(world.reads_held) == 1
 
 
-def test_rule_2_4_the_marker_is_taken_at_once_and_the_zone_read_after_the_wait() -> None:
+def test_the_marker_is_taken_at_once_and_the_zone_read_after_the_wait() -> None:
     """Rule 2.4: a predecessor that is still running is fenced out during the wait."""
     marked = Capabilities(marked=True, shared=True, write_s_max=10.0)
     world = World(settings(balancer(NAME, *THREE), capabilities=marked)).start(lease=False)
@@ -273,7 +286,7 @@ class SlowFence(World):
         return []
 
 
-def test_rule_2_2_slow_marker_acquisition_is_requested_once_per_lease() -> None:
+def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     """Rule 2.2: the response to an older lease's request does not count for the newer lease."""
     world = SlowFence(settings(balancer(NAME, *THREE), capabilities=FENCED))
     world.start()
@@ -289,7 +302,8 @@ def test_rule_2_2_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     assert len(world.reads_held) == 1
 
 
-def test_rule_3_1_nothing_is_written_while_the_marker_is_being_taken_again() -> None:
+def test_nothing_is_written_while_the_marker_is_being_taken_again() -> None:
+    """Rule 3.1 of `safety.md`."""
     marked = Capabilities(marked=True, shared=True)
     world = SlowFence(settings(balancer(NAME, *THREE), capabilities=marked))
     world.start()

@@ -32,7 +32,8 @@ def started(**options: object) -> World:
     return world
 
 
-def test_rule_2_4_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
+def test_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
+    """Rule 2.4 of `safety.md`."""
     shared = Capabilities(shared=True, write_s_max=10.0)
     world = World(settings(balancer(NAME, *THREE), capabilities=shared)).start(lease=False)
     world.vote_all("up")
@@ -44,7 +45,8 @@ def test_rule_2_4_new_leader_waits_for_old_writes_to_time_out_before_writing() -
     assert world.dns(NAME) == THREE
 
 
-def test_rule_3_1_new_lease_rereads_the_zone_even_without_a_marker() -> None:
+def test_new_lease_rereads_the_zone_even_without_a_marker() -> None:
+    """Rule 3.1 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE))).start()
     world.vote_all("up")
     world.wait(4)
@@ -59,7 +61,8 @@ def test_rule_3_1_new_lease_rereads_the_zone_even_without_a_marker() -> None:
     assert "write-failed" not in dict(world.log)
 
 
-def test_rule_3_1_follower_neither_reads_nor_writes_zones() -> None:
+def test_follower_neither_reads_nor_writes_zones() -> None:
+    """Rule 3.1 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE)))
     world.hold_reads = True
     world.start(lease=False)
@@ -70,7 +73,8 @@ def test_rule_3_1_follower_neither_reads_nor_writes_zones() -> None:
     assert view.desired == THREE
 
 
-def test_rule_3_2_nothing_is_written_before_a_full_round_of_a_quorum() -> None:
+def test_nothing_is_written_before_a_full_round_of_a_quorum() -> None:
+    """Rule 3.2 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE))).start()
     world.vote("a1", "up")
     world.vote("a2", "up", complete=False)
@@ -81,7 +85,8 @@ def test_rule_3_2_nothing_is_written_before_a_full_round_of_a_quorum() -> None:
     assert world.dns(NAME) == THREE
 
 
-def test_rule_3_2_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
+def test_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
+    """Rule 3.2 of `safety.md`."""
     world = started()
     world.vote("a1", {"192.0.2.1": "down"})
     world.feed(LoopStalled(5.0))
@@ -95,7 +100,8 @@ def test_rule_3_2_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
     assert world.dns(NAME) == THREE[1:]
 
 
-def test_rule_3_2_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
+def test_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
+    """Rule 3.2 of `safety.md`."""
     world = started()
     ended_mono = world.now.mono
     world.now = world.now.later(0.2)  # other events came first
@@ -105,7 +111,8 @@ def test_rule_3_2_round_reported_after_a_stall_but_before_its_handling_counts() 
     assert world.dns(NAME) == THREE[1:]
 
 
-def test_rule_3_2_a_short_stall_delays_no_withdrawal() -> None:
+def test_a_short_stall_delays_no_withdrawal() -> None:
+    """Rule 3.2 of `safety.md`."""
     world = started()
     world.vote("a1", {"192.0.2.1": "down"})
     world.feed(LoopStalled(1.9))
@@ -115,9 +122,8 @@ def test_rule_3_2_a_short_stall_delays_no_withdrawal() -> None:
 
 @pytest.mark.parametrize("told_first", [False, True])
 @pytest.mark.parametrize("after_s", [0.1, 1.6])
-def test_rule_3_2_stalled_time_does_not_count_toward_down_after(
-    after_s: float, told_first: bool
-) -> None:
+def test_stalled_time_does_not_count_toward_down_after(after_s: float, told_first: bool) -> None:
+    """Rule 3.2 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE, down_after_s=2.0))).start()
     world.vote_all("up")
     world.wait(4)
@@ -133,7 +139,8 @@ def test_rule_3_2_stalled_time_does_not_count_toward_down_after(
     assert world.dns(NAME) == THREE[1:]
 
 
-def test_rule_3_2_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
+def test_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
+    """Rule 3.2 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE, down_after_s=2.0))).start()
     world.vote_all("up")
     world.wait(4)
@@ -145,7 +152,8 @@ def test_rule_3_2_repeated_short_stalls_do_not_postpone_down_after_forever() -> 
 
 
 @pytest.mark.parametrize("adopt", [False, True])
-def test_rule_3_3_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt: bool) -> None:
+def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt: bool) -> None:
+    """Rule 3.3 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE), adopt_existing=adopt))
     world.publish(NAME, "198.51.100.1")
     world.start()
@@ -154,7 +162,8 @@ def test_rule_3_3_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt: b
     assert world.dns(NAME) == (THREE if adopt else ("198.51.100.1",))
 
 
-def test_rule_3_4_name_removed_from_the_config_keeps_its_records() -> None:
+def test_name_removed_from_the_config_keeps_its_records() -> None:
+    """Rule 3.4 of `safety.md`."""
     world = started()
     world.settings = settings(balancer("api.example.org", "192.0.2.9"))
     world.feed(SettingsChanged(world.settings))
@@ -166,7 +175,8 @@ def test_rule_3_4_name_removed_from_the_config_keeps_its_records() -> None:
     assert world.dns(NAME) == THREE
 
 
-def test_rule_3_10_records_shadowed_by_another_zone_stay_owned() -> None:
+def test_records_shadowed_by_another_zone_stay_owned() -> None:
+    """Rule 3.10 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE, when_all_down="none"))).start()
     world.vote_all("up")
     world.wait(4)
@@ -180,7 +190,8 @@ def test_rule_3_10_records_shadowed_by_another_zone_stay_owned() -> None:
     assert world.dns(NAME) == ()
 
 
-def test_rule_3_7_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -> None:
+def test_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -> None:
+    """Rule 3.7 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE), dry_run=True)).start(lease=False)
     world.vote_all("up")
     world.wait(4)
@@ -189,7 +200,8 @@ def test_rule_3_7_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -
     assert not world.command("drain", "192.0.2.1").ok
 
 
-def test_rule_3_7_dry_run_writes_nothing_even_with_the_lease() -> None:
+def test_dry_run_writes_nothing_even_with_the_lease() -> None:
+    """Rule 3.7 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE), dry_run=True)).start(lease=True)
     world.vote_all("up")
     world.wait(4)
@@ -202,7 +214,8 @@ def report(**options: object) -> Report:
     return Report("a1", monitors, b"\1\1\1", **given)  # type: ignore[arg-type]
 
 
-def test_rule_4_2_report_expiry_depends_on_arrival_time_age_and_clock_skew() -> None:
+def test_report_expiry_depends_on_arrival_time_age_and_clock_skew() -> None:
+    """Rule 4.2 of `safety.md`."""
     assert fresh_until(report(), None, 45) == 1045
     assert fresh_until(report(age_s=20.0), None, 45) == 1025
     assert fresh_until(report(sent_wall=4990.0), 0.0, 45) == 1035
@@ -214,7 +227,8 @@ def test_rule_4_2_report_expiry_depends_on_arrival_time_age_and_clock_skew() -> 
     assert fresh_until(report(sent_wall=4980.0), 20.0, 45) == float("-inf")
 
 
-def test_rule_4_2_large_agent_clock_skew_raises_an_alert() -> None:
+def test_large_agent_clock_skew_raises_an_alert() -> None:
+    """Rule 4.2 of `safety.md`."""
     world = started()
     world.vote("a3", "down", sent_wall=world.now.wall - 30)
     world._votes.pop("a3")
@@ -224,14 +238,16 @@ def test_rule_4_2_large_agent_clock_skew_raises_an_alert() -> None:
     assert world.dns(NAME) == THREE
 
 
-def test_rule_4_2_older_report_does_not_replace_a_newer_one() -> None:
+def test_older_report_does_not_replace_a_newer_one() -> None:
+    """Rule 4.2 of `safety.md`."""
     world = started()
     world.vote("a1", {"192.0.2.1": "down"})
     world.vote("a2", {"192.0.2.1": "down"}, age_s=20.0)
     assert world.dns(NAME) == THREE
 
 
-def test_rule_4_3_pause_takes_precedence_over_force_and_force_over_health() -> None:
+def test_pause_takes_precedence_over_force_and_force_over_health() -> None:
+    """Rule 4.3 of `safety.md`."""
     world = started()
     assert world.command("force-down", "192.0.2.1").ok
     assert world.dns(NAME) == THREE[1:]
@@ -243,7 +259,7 @@ def test_rule_4_3_pause_takes_precedence_over_force_and_force_over_health() -> N
     assert world.dns(NAME) == THREE
 
 
-def test_rule_4_3_force_takes_precedence_over_drain() -> None:
+def test_force_takes_precedence_over_drain() -> None:
     """Rule 4.3: the endpoints of one address have different overrides."""
     web, mail = "tcp://192.0.2.1:80", "tcp://192.0.2.1:25"
     world = World(settings(balancer(NAME, web, mail, *THREE[1:]))).start()
@@ -255,7 +271,8 @@ def test_rule_4_3_force_takes_precedence_over_drain() -> None:
     assert counted == {"dead"}
 
 
-def test_rule_4_3_min_published_keeps_the_most_recently_healthy_addresses() -> None:
+def test_min_published_keeps_the_most_recently_healthy_addresses() -> None:
+    """Rule 4.3 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE, min_published=2))).start()
     world.vote_all("up")
     world.wait(4)
@@ -265,7 +282,8 @@ def test_rule_4_3_min_published_keeps_the_most_recently_healthy_addresses() -> N
     assert world.dns(NAME) == ("192.0.2.2", "192.0.2.3")
 
 
-def test_rule_4_4_drain_is_exempt_from_the_withdrawal_limit() -> None:
+def test_drain_is_exempt_from_the_withdrawal_limit() -> None:
+    """Rule 4.4 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE, max_withdraw=0.0))).start()
     world.vote_all("up")
     world.wait(4)
@@ -275,7 +293,8 @@ def test_rule_4_4_drain_is_exempt_from_the_withdrawal_limit() -> None:
     assert world.dns(NAME) == ("192.0.2.1", "192.0.2.3")
 
 
-def test_rule_4_5_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
+def test_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
+    """Rule 4.5 of `safety.md`."""
     world = started()
     seen: list[Commit | ApplyPlan] = []
     step = world.controller.step
@@ -298,7 +317,8 @@ def test_rule_4_5_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
     assert "state-store" in world.kinds()
 
 
-def test_rule_1_8_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
+def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
+    """Rule 1.8 of `safety.md`."""
     world = started()
     world.hold_commits = True
     world.vote_all({"192.0.2.1": "down"})
@@ -310,9 +330,7 @@ def test_rule_1_8_plan_that_waited_for_its_commit_keeps_its_creation_time() -> N
 
 
 @pytest.mark.parametrize(("also_dies", "is_made_anew"), [("192.0.2.1", False), ("192.0.2.2", True)])
-def test_rule_1_8_unchanged_plan_keeps_its_creation_time(
-    also_dies: str, is_made_anew: bool
-) -> None:
+def test_unchanged_plan_keeps_its_creation_time(also_dies: str, is_made_anew: bool) -> None:
     """Rule 1.8: the heartbeat round that stored the decision can then also confirm it."""
     world = started()
     world.hold_commits = True
@@ -327,7 +345,8 @@ def test_rule_1_8_unchanged_plan_keeps_its_creation_time(
     assert world.applied[-1].made_boot == made_boot + (0.01 if is_made_anew else 0.0)
 
 
-def test_rule_4_6_an_approval_is_for_exactly_what_was_shown() -> None:
+def test_an_approval_is_for_exactly_what_was_shown() -> None:
+    """Rule 4.6 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE, max_withdraw=0.0))).start()
     world.vote_all("up")
     world.wait(4)
@@ -342,7 +361,8 @@ def test_rule_4_6_an_approval_is_for_exactly_what_was_shown() -> None:
     assert not world.state.operator.approvals
 
 
-def test_rule_4_6_change_that_is_held_again_needs_a_new_approval() -> None:
+def test_change_that_is_held_again_needs_a_new_approval() -> None:
+    """Rule 4.6 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE, max_withdraw=0.0))).start()
     world.vote_all("up")
     world.wait(4)
@@ -355,7 +375,8 @@ def test_rule_4_6_change_that_is_held_again_needs_a_new_approval() -> None:
     assert len(set(held)) == 2
 
 
-def test_rule_4_6_approval_expires_after_ten_minutes() -> None:
+def test_approval_expires_after_ten_minutes() -> None:
+    """Rule 4.6 of `safety.md`."""
     world = World(settings(balancer(NAME, *THREE, max_withdraw=0.0))).start()
     world.vote_all("up")
     world.wait(4)
@@ -367,7 +388,8 @@ def test_rule_4_6_approval_expires_after_ten_minutes() -> None:
     assert world.dns(NAME) == THREE
 
 
-def test_rule_4_7_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
+def test_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
+    """Rule 4.7 of `safety.md`."""
     world = started()
     waits = []
     for _ in range(3):
@@ -385,9 +407,10 @@ def test_rule_4_7_each_flap_doubles_the_recovery_delay_and_stability_halves_it()
     assert world.dns(NAME) == THREE
 
 
-def test_rule_4_8_exception_in_one_load_balancer_freezes_only_that_one(
+def test_exception_in_one_load_balancer_freezes_only_that_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """Rule 4.8 of `safety.md`."""
     lbs = (balancer(NAME, *THREE), balancer("api.example.org", "192.0.2.9", "192.0.2.10"))
     world = World(settings(*lbs)).start()
     world.vote_all("up")

@@ -28,9 +28,10 @@ async def test_boot_and_wall_time_come_from_system_clocks() -> None:
     assert before[1] <= now.wall <= after[1]
 
 
-def test_rule_1_1_boot_time_includes_system_suspend(
+def test_boot_time_includes_system_suspend(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """Rule 1.1 of `safety.md`."""
     monkeypatch.setattr(time, "clock_gettime", float)
     assert boot_s() == time.CLOCK_BOOTTIME
 

@@ -87,7 +87,7 @@ def test_ttl_that_was_configured_during_a_restart_is_written() -> None:
     assert (len(world.applied), world.records[KEY][0]) == (1, 600)
 
 
-def test_next_change_asks_for_the_configured_ttl_again() -> None:
+def test_next_change_requests_the_configured_ttl_again() -> None:
     world = MinimumTtl(configured())
     running(world)
     world.ttl_min = 30

@@ -195,7 +195,7 @@ def test_approved_adoption_bypasses_the_guard_and_consumes_the_approval() -> Non
     assert not world.held()
 
 
-def test_change_reason_says_that_it_replaces_an_unmanaged_record() -> None:
+def test_change_reason_mentions_that_it_replaces_an_unmanaged_record() -> None:
     world = World(settings(balancer(WWW, A), adopt_existing=True))
     world.publish(WWW, FOREIGN)
     world.start()

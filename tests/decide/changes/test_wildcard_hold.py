@@ -84,7 +84,7 @@ def test_name_is_not_held_once_a_sibling_record_stops_the_wildcard_matching() ->
     assert (len(world.records), world.held()) == (2, [])
 
 
-def test_our_record_that_somebody_removed_is_restored_without_approval() -> None:
+def test_externally_removed_record_is_restored_without_approval() -> None:
     world = started(balancer(SHOP, A))
     world.command("approve", *world.held())
     world.publish(SHOP)

@@ -37,19 +37,22 @@ def checked(world: World) -> set[str]:
     return {monitor.host for monitor in world.checked.monitors}
 
 
-def test_rule_4_10_empty_source_does_not_keep_an_address_that_another_source_dropped() -> None:
+def test_empty_source_does_not_keep_an_address_that_another_source_dropped() -> None:
+    """Rule 4.10 of `safety.md`."""
     world = serving(with_empty_source(following()), A, B)
     find(world, B)
     assert world.dns(WWW) == (B,)
 
 
-def test_rule_4_10_empty_source_does_not_keep_an_address_that_a_reload_removed() -> None:
+def test_empty_source_does_not_keep_an_address_that_a_reload_removed() -> None:
+    """Rule 4.10 of `safety.md`."""
     world = serving(following(A, B))
     reload(world, following(B))
     assert world.dns(WWW) == (B,)
 
 
-def test_rule_4_10_new_source_keeps_the_addresses_of_the_source_that_it_replaces() -> None:
+def test_new_source_keeps_the_addresses_of_the_source_that_it_replaces() -> None:
+    """Rule 4.10 of `safety.md`."""
     world = serving(following(C), A, B)
     reload(world, following(C, place=EMPTY))
     world.wait(100)
@@ -63,7 +66,8 @@ def test_empty_source_does_not_delay_the_all_down_policy() -> None:
 
 
 @pytest.mark.parametrize("new", [balancer(WWW, B, C, down_after_s=5), following(B, down_after_s=5)])
-def test_rule_4_10_removed_address_is_checked_until_it_leaves_dns(new: LoadBalancer) -> None:
+def test_removed_address_is_checked_until_it_leaves_dns(new: LoadBalancer) -> None:
+    """Rule 4.10 of `safety.md`."""
     world = serving(balancer(WWW, A, B))
     reload(world, new)
     world.wait(30)
@@ -138,20 +142,23 @@ def restart(before: World, lb: LoadBalancer) -> World:
     return world
 
 
-def test_rule_4_10_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
+def test_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
+    """Rule 4.10 of `safety.md`."""
     world = serving(following(A, B))
     reload(world, following(B, C))
     assert world.dns(WWW) == (A, B)
     assert restart(world, following(B, C)).dns(WWW) == (B, C)
 
 
-def test_rule_4_10_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
+def test_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
+    """Rule 4.10 of `safety.md`."""
     world = serving(balancer(WWW, A, B))
     reload(world, following(A, B))
     assert restart(world, following(B)).dns(WWW) == (B,)
 
 
-def test_rule_4_10_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
+def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
+    """Rule 4.10 of `safety.md`."""
     world, new = serving(following(A, B)), following(B, place=EMPTY)
     world = restart(restart(world, new), new)
     assert world.dns(WWW) == (A, B)

@@ -18,7 +18,8 @@ def written(world: World) -> list[tuple[str, ...]]:
     return [c.after.values for plan in world.applied for c in plan.changes if c.after]
 
 
-def test_rule_3_3_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None:
+def test_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None:
+    """Rule 3.3 of `safety.md`."""
     world = World(settings(balancer(WWW, A, B, ttl=60)))
     world.publish(WWW, A, B, ttl=3600)
     world.start().vote_all("up")
@@ -36,9 +37,10 @@ def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> No
 
 
 @pytest.mark.parametrize(("before", "is_adopted"), [("up", True), ("unknown", False)])
-def test_rule_3_3_record_is_adopted_if_it_was_desired_before_its_first_read(
+def test_record_is_adopted_if_it_was_desired_before_its_first_read(
     before: str, is_adopted: bool
 ) -> None:
+    """Rule 3.3 of `safety.md`."""
     world = World(settings(balancer(WWW, A, B, C)))
     world.publish(WWW, A, B, ttl=3600)
     world.start(lease=False).vote_all({A: "up", B: "up", C: "down" if is_adopted else before})
@@ -48,7 +50,8 @@ def test_rule_3_3_record_is_adopted_if_it_was_desired_before_its_first_read(
     assert bool(world.held()) != is_adopted
 
 
-def test_rule_3_3_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
+def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
+    """Rule 3.3 of `safety.md`."""
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, C)
     world.start().vote_all("up")
@@ -71,9 +74,8 @@ def with_new_name() -> World:
 
 
 @pytest.mark.parametrize(("primary", "first"), [("up", A), ("down", D)])
-def test_rule_3_3_new_name_waits_for_the_first_result_of_its_primary(
-    primary: str, first: str
-) -> None:
+def test_new_name_waits_for_the_first_result_of_its_primary(primary: str, first: str) -> None:
+    """Rule 3.3 of `safety.md`."""
     world = with_new_name()
     world.wait(5)
     world.vote_all({A: primary})

@@ -187,7 +187,8 @@ def test_zero_max_withdraw_also_applies_to_a_whole_site() -> None:
     assert len(world.dns(WWW)) == 12
 
 
-def test_rule_4_4_zero_total_limit_also_applies_to_a_whole_site() -> None:
+def test_zero_total_limit_also_applies_to_a_whole_site() -> None:
+    """Rule 4.4 of `safety.md`."""
     world = World(settings(balancer(WWW, *FRA, *AMS), guard=GuardSettings(0.0))).start()
     world.vote_all("up")
     world.wait(5)

@@ -58,7 +58,8 @@ def test_all_addresses_are_republished_when_the_last_one_fails(addresses: tuple[
     assert published(world) == addresses
 
 
-def test_rule_4_9_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
+def test_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
+    """Rule 4.9 of `safety.md`."""
     world = living_world(A, B, C)
     die_in_turn(world, A, gap_s=595)
     die_in_turn(world, B, gap_s=15)
@@ -67,7 +68,8 @@ def test_rule_4_9_address_withdrawn_over_ten_minutes_ago_is_not_republished() ->
 
 
 @pytest.mark.parametrize("order", ["drain", "force-down"])
-def test_rule_4_9_address_withdrawn_by_an_override_is_not_republished(order: CommandKind) -> None:
+def test_address_withdrawn_by_an_override_is_not_republished(order: CommandKind) -> None:
+    """Rule 4.9 of `safety.md`."""
     world = living_world(A, B, C)
     die_in_turn(world, A)
     assert world.command(order, A).ok
@@ -239,7 +241,7 @@ def test_address_withdrawn_with_approval_is_not_republished() -> None:
     assert published(world) == (A, C, D)
 
 
-def test_an_address_that_somebody_removed_by_hand_stays_out() -> None:
+def test_manually_removed_address_is_not_republished() -> None:
     world = living_world(A, B, C)
     world.vote_all("down")
     world.publish(WWW, B, C)
@@ -292,7 +294,8 @@ def test_losing_all_addresses_of_one_family_raises_a_warning() -> None:
     assert attention(world, "family-down") == []
 
 
-def test_rule_4_10_removed_unhealthy_address_is_withdrawn_before_its_replacement_is_up() -> None:
+def test_removed_unhealthy_address_is_withdrawn_before_its_replacement_is_up() -> None:
+    """Rule 4.10 of `safety.md`."""
     world = living_world(A, B, min_published=2)
     die_in_turn(world, A)
     assert published(world) == (A, B)

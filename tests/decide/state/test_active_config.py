@@ -49,7 +49,8 @@ def lb(*endpoints: object, **policy: object) -> LoadBalancer:
     return balancer(WWW, *endpoints, **policy)  # type: ignore[arg-type]
 
 
-def test_rule_3_5_config_differences_of_a_new_leader_are_held() -> None:
+def test_config_differences_of_a_new_leader_are_held() -> None:
+    """Rule 3.5 of `safety.md`."""
     world = heir(ruled(lb(A, B, C)), lb(A, B, D, ttl=300))
     assert world.dns(WWW) == (A, B, C)
     [row] = [row for row in world.status.attention if row.kind == "held-configuration"]
@@ -63,7 +64,8 @@ def test_rule_3_5_config_differences_of_a_new_leader_are_held() -> None:
     assert change.cause == "configuration"
 
 
-def test_rule_3_5_failover_continues_while_a_config_change_is_held() -> None:
+def test_failover_continues_while_a_config_change_is_held() -> None:
+    """Rule 3.5 of `safety.md`."""
     world = heir(ruled(lb(A, B, C)), lb(A, B, D, ttl=300))
     world.vote_all({B: "down"})
     world.wait(5)
@@ -86,7 +88,8 @@ def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
     assert world.dns(WWW) == (A,)
 
 
-def test_rule_3_5_held_config_is_applied_once_all_voters_have_it() -> None:
+def test_held_config_is_applied_once_all_voters_have_it() -> None:
+    """Rule 3.5 of `safety.md`."""
     world = heir(ruled(lb(A, B, C)), lb(A, B, D))
     world.feed(MemberConfigsCompared("old"))
     world.wait(5)
@@ -100,7 +103,8 @@ def test_rule_3_5_held_config_is_applied_once_all_voters_have_it() -> None:
     assert not world.held()
 
 
-def test_rule_3_5_new_leader_with_the_active_config_needs_no_activation() -> None:
+def test_new_leader_with_the_active_config_needs_no_activation() -> None:
+    """Rule 3.5 of `safety.md`."""
     world = heir(ruled(lb(A, B, C)), lb(A, B, C), digest="old")
     commits = len(world.commits)
     world.vote_all({A: "down"})

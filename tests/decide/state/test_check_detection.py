@@ -96,7 +96,7 @@ def test_one_agent_alone_cannot_determine_the_auto_detected_check() -> None:
     assert f"http://{A}:80/" not in urls(world)
 
 
-def test_404_from_all_servers_counts_as_down_until_the_learn_command() -> None:
+def test_status_404_from_all_servers_counts_as_down_until_the_learn_command() -> None:
     world = publishing(A, B)
     see(world, {A: ("200", "200"), B: ("200", "200")})
     see(world, {A: ("404", "404"), B: ("404", "404")}, 120)
@@ -149,7 +149,8 @@ def test_auto_detected_https_check_never_downgrades_to_http() -> None:
     assert world.dns(WWW) == (A,)
 
 
-def test_rule_4_14_auto_detected_check_never_starts_accepting_an_error_status() -> None:
+def test_auto_detected_check_never_starts_accepting_an_error_status() -> None:
+    """Rule 4.14 of `safety.md`."""
     world = publishing(A)
     see(world, {A: (REFUSED, "200")})
     see(world, {A: ("404", "502")}, 300)

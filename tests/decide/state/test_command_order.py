@@ -176,7 +176,7 @@ def test_late_release_does_not_cancel_a_requested_deletion() -> None:
     assert OLD in world.state.operator.deletions
 
 
-def test_retry_is_answered_but_not_applied_again(world: World) -> None:
+def test_retry_gets_a_reply_but_is_not_applied_again(world: World) -> None:
     run(world, f"drain {B}")
     clear = issue(world, f"clear {B}")
     first = run(world, clear)

@@ -73,7 +73,8 @@ def test_discovered_data_cannot_choose_the_command_to_execute() -> None:
         assert [one.label for one in lb.endpoints] == [url]
 
 
-def test_rule_3_11_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
+def test_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
+    """Rule 3.11 of `safety.md`."""
     world = World(settings(following(when_all_down="fallback", fallback=(D,))))
     world.publish(WWW, A)
     world.start()
@@ -86,7 +87,8 @@ def test_rule_3_11_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
     assert why_message(world.status, view, world.now)["sources"] == [PLACE]
 
 
-def test_rule_3_11_unstored_discovery_result_is_unused_and_failover_continues() -> None:
+def test_unstored_discovery_result_is_unused_and_failover_continues() -> None:
+    """Rule 3.11 of `safety.md`."""
     world = publishing(A, B)
     world.fail_commit.append("a member of an older release does not know this")
     find(world, A, B, C)
@@ -148,7 +150,8 @@ def test_a_follower_uses_what_the_leader_stores() -> None:
     assert [monitor.host for monitor in follower.status.monitors.monitors] == [A]
 
 
-def test_rule_4_4_short_discovery_result_withdraws_at_most_half_at_once() -> None:
+def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
+    """Rule 4.4 of `safety.md`."""
     world = publishing(*(f"192.0.2.{i}" for i in range(1, 9)))
     find(world, A)
     world.wait(100)
@@ -164,7 +167,8 @@ def test_rule_4_4_short_discovery_result_withdraws_at_most_half_at_once() -> Non
     assert world.dns(WWW) == (B, C), "an ordinary change"
 
 
-def test_rule_4_4_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
+def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
+    """Rule 4.4 of `safety.md`."""
     many = tuple(f"192.0.2.{i}" for i in range(10, 30))
     world = publishing(*many)
     find(world, many[0])
@@ -173,7 +177,8 @@ def test_rule_4_4_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
     assert "held-withdrawal" in world.kinds()
 
 
-def test_rule_4_4_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
+def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
+    """Rule 4.4 of `safety.md`."""
     v6 = "2001:db8::4"
     world = World(settings(following())).start()
     find(world, A, B, v6)
@@ -186,7 +191,8 @@ def test_rule_4_4_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -
     assert (world.dns(WWW), world.dns(WWW, "AAAA"), world.held()) == ((C,), (), [])
 
 
-def test_rule_3_11_discovery_result_is_not_held_as_a_configuration_change() -> None:
+def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
+    """Rule 3.11 of `safety.md`."""
     made = settings(following(A), digest="same")
     before = World(made).start()
     before.vote_all("up")
@@ -217,7 +223,8 @@ def test_static_endpoint_takes_precedence_over_its_discovered_duplicate() -> Non
     assert [monitor.host for monitor in world.status.monitors.monitors] == [A, B, C]
 
 
-def test_rule_4_12_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
+def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
+    """Rule 4.12 of `safety.md`."""
     world = publishing(A, B, failback="manual")
     world.vote_all({A: "down"})
     world.wait(5)
@@ -233,7 +240,8 @@ def test_rule_4_12_rediscovered_failed_endpoint_still_needs_failback_approval() 
     assert world.dns(WWW) == (A, B)
 
 
-def test_rule_4_12_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
+def test_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
+    """Rule 4.12 of `safety.md`."""
     world = publishing(A, B, failback="manual")
     world.vote_all({A: "down"})
     world.wait(5)

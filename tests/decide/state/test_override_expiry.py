@@ -34,9 +34,10 @@ def booted(before: World, *, after_s: float, ahead_s: float = 0.0) -> World:
 
 
 @pytest.mark.parametrize("ahead_s", [2 * HOUR_S, 10 * YEAR_S])
-def test_rule_5_6_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
+def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
     ahead_s: float,
 ) -> None:
+    """Rule 5.6 of `safety.md`."""
     before = started()
     assert before.command("drain", A, expires_wall=before.now.wall + HOUR_S).ok
     world = booted(before, after_s=60, ahead_s=ahead_s)

@@ -17,7 +17,7 @@ def sentence(world: World) -> str:
     return world.status.loadbalancers[WWW].sentence
 
 
-def test_normal_start_says_what_it_waits_for() -> None:
+def test_normal_start_reports_what_it_waits_for() -> None:
     world = started()
     assert sentence(world) == "there are no health check results yet, so DNS is unchanged"
     world.vote_all("up")
@@ -26,7 +26,7 @@ def test_normal_start_says_what_it_waits_for() -> None:
     )
 
 
-def test_name_without_records_is_not_said_to_keep_them() -> None:
+def test_name_without_records_is_not_reported_as_keeping_them() -> None:
     world = started()
     world.vote_all("down")
     world.wait(5)

@@ -42,9 +42,8 @@ def drain_s(world: World) -> float:
 
 
 @pytest.mark.parametrize(("after_s", "left_s"), [(600, 3000), (3700, 2)])
-def test_rule_5_7_lowered_ttl_survives_other_changes_and_a_restart(
-    after_s: float, left_s: float
-) -> None:
+def test_lowered_ttl_survives_other_changes_and_a_restart(after_s: float, left_s: float) -> None:
+    """Rule 5.7 of `safety.md`."""
     world = lowered()
     world.wait(10)
     world.vote_all({C: "down"})

@@ -162,7 +162,7 @@ def test_a_zone_that_could_not_be_read_is_tried_at_once_when_it_changes() -> Non
     assert "zone-error" not in world.kinds()
 
 
-def test_a_refused_change_is_tried_at_once_when_somebody_changes_the_zone() -> None:
+def test_refused_change_is_retried_at_once_when_the_zone_changes_externally() -> None:
     """It was frozen, edited and thawed."""
     world = published()
     world.refuse_writes(Failure("refused", "the zone is frozen"))

@@ -236,7 +236,7 @@ def test_a_hanging_endpoint_delays_no_other() -> None:
         assert all(gap == pytest.approx(expected, abs=2 * EARLY_S) for gap in gaps)
 
 
-def test_a_hanging_endpoint_with_the_default_times_is_asked_every_second() -> None:
+def test_hanging_endpoint_with_the_default_times_is_checked_every_second() -> None:
     world = World(monitor_list(tcp(1)), silent)
     world.run_until(10.5)
     assert len(world.starts[tcp(1)]) == 11
@@ -258,7 +258,7 @@ def test_a_refusing_endpoint_is_down_in_time(interval_s: float, died_after: floa
 
 @pytest.mark.parametrize("timeout_s", [0.2, 1.0, 3.0])
 @pytest.mark.parametrize("died_after", PHASES)
-def test_a_silent_endpoint_is_down_in_time(timeout_s: float, died_after: float) -> None:
+def test_unresponsive_endpoint_is_down_in_time(timeout_s: float, died_after: float) -> None:
     died_at = 60.0 + died_after
     monitor = tcp(1, timeout_s=timeout_s)
     world = World(monitor_list(monitor), lambda m, at: (SUCCESS, 0.001) if at < died_at else None)
@@ -308,7 +308,7 @@ def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
     assert world.news[-1][0] - died_at <= 1.1 * 1.0 + 0.2 + waits_s
 
 
-def test_a_server_that_answers_too_late_each_time_is_down() -> None:
+def test_server_that_always_responds_too_late_is_down() -> None:
     world = World(
         monitor_list(tcp(1)),
         lambda m, at: (SUCCESS, 0.001 if at < 60.0 else 1.2),
@@ -358,7 +358,7 @@ def test_a_round_ends_with_the_last_check_even_if_no_vote_changes() -> None:
     assert world.news[-1] == (0.0, bytes([UNKNOWN]), True)
 
 
-def test_local_trouble_counts_as_checked_and_votes_unknown() -> None:
+def test_local_error_counts_as_checked_and_votes_unknown() -> None:
     world = World(monitor_list(tcp(1)), lambda m, at: (not_checked("no port left"), 0.0))
     world.run_until(3.5)
     assert world.news[-1][1:] == (bytes([UNKNOWN]), True)
@@ -429,7 +429,7 @@ def test_hanging_https_and_tcp_checks_share_concurrency_limit_fairly() -> None:
         assert max(starts) - min(starts) <= 3
 
 
-def test_no_https_check_begins_while_answers_wait_to_be_verified() -> None:
+def test_no_https_check_begins_while_responses_wait_to_be_verified() -> None:
     secure = Monitor("https", "192.0.2.1", 443)
     world = World(monitor_list(secure, tcp(2)), good)
     world.schedule.backlog = COSTLY_MAX
@@ -598,7 +598,8 @@ def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
     assert world.schedule.counts.voided == 1
 
 
-def test_rule_3_2_local_processing_delay_does_not_count_toward_timeout() -> None:
+def test_local_processing_delay_does_not_count_toward_timeout() -> None:
+    """Rule 3.2 of `safety.md`."""
     schedule = Schedule(10)
     schedule.set_monitors(monitor_list(tcp(1, timeout_s=0.5)), 0.0)
     _, (probe,) = schedule.process_due(0.0)
@@ -622,7 +623,8 @@ def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_lo
     assert world.news[-1][1] == bytes([DOWN])
 
 
-def test_rule_3_2_second_stall_does_not_restart_round_again() -> None:
+def test_second_stall_does_not_restart_round_again() -> None:
+    """Rule 3.2 of `safety.md`."""
     monitors = [tcp(n, interval_s=100.0) for n in (1, 2, 3)]
     world = World(monitor_list(*monitors), good)
     world.run_until(10.0)
@@ -645,7 +647,7 @@ def test_check_discarded_by_stall_does_not_change_vote() -> None:
     assert world.schedule.votes == bytes([UP])
 
 
-def test_rule_3_2_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
+def test_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
     """Rule 3.2: a packet that was lost during the stall is retransmitted after a second."""
     world = World(monitor_list(tcp(1, timeout_s=0.5)), silent)
     world.run_until(0.1)
@@ -754,7 +756,7 @@ def test_refused_connection_triggers_rechecks_of_same_address() -> None:
 
 
 @pytest.mark.parametrize("hint", ["the end of a held connection", "another agent"])
-def test_rule_4_11_recheck_hint_does_not_count_as_failure(hint: str) -> None:
+def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     """Rule 4.11: two checks must still fail."""
     monitor = tcp(1, interval_s=100.0)
     world = World(
@@ -843,7 +845,7 @@ def test_early_reports_of_lost_packets_decrease_with_monitor_count(
     assert world.schedule.votes == bytes([UP]) * monitors
 
 
-def test_one_lost_answer_is_no_failure() -> None:
+def test_one_lost_response_is_not_a_failure() -> None:
     answers = iter([None])
     world = dying_world(lambda m, at: next(answers, (SUCCESS, 0.01)))
     world.run_until(30.5)

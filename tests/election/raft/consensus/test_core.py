@@ -53,7 +53,8 @@ def test_lease_starts_at_the_send_time_of_the_round_a_majority_acknowledged() ->
     assert span.holds(stage.now.boot)
 
 
-def test_1_4_a_new_leader_waits_for_what_its_voter_promised() -> None:
+def test_a_new_leader_waits_for_what_its_voter_promised() -> None:
+    """Rule 1.4 of `safety.md`."""
     stage = leading(left_s=0.3)
     stage.answer("b")
     span = stage.member.lease()
@@ -62,7 +63,8 @@ def test_1_4_a_new_leader_waits_for_what_its_voter_promised() -> None:
     assert not span.holds(stage.now.boot)
 
 
-def test_1_3_vote_reports_the_lease_promise_implied_by_startup() -> None:
+def test_vote_reports_the_lease_promise_implied_by_startup() -> None:
+    """Rule 1.3 of `safety.md`."""
     stage = Stage("abc")
     stage.connect("b")
     stage.mono += 0.1
@@ -70,7 +72,8 @@ def test_1_3_vote_reports_the_lease_promise_implied_by_startup() -> None:
     assert stage.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S - 0.1)
 
 
-def test_1_3_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
+def test_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
+    """Rule 1.3 of `safety.md`."""
     stage = Stage("abc", nonvoters="")
     stage.mono += 50
     stage.connect("b", "c")
@@ -79,7 +82,8 @@ def test_1_3_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
     assert stage.said(RequestVoteReply)[-1].left_s == pytest.approx(promise_s(2.0))
 
 
-def test_1_3_rejected_append_also_counts_as_a_lease_promise() -> None:
+def test_rejected_append_also_counts_as_a_lease_promise() -> None:
+    """Rule 1.3 of `safety.md`."""
     stage = Stage("abc")
     stage.mono += 50
     stage.connect("b", "c")
@@ -90,7 +94,8 @@ def test_1_3_rejected_append_also_counts_as_a_lease_promise() -> None:
     assert stage.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S)
 
 
-def test_1_3_node_waiting_to_be_added_also_makes_lease_promises() -> None:
+def test_node_waiting_to_be_added_also_makes_lease_promises() -> None:
+    """Rule 1.3 of `safety.md`."""
     stage = Stage("")
     stage.mono += 50
     stage.connect("b", "c")
@@ -99,7 +104,8 @@ def test_1_3_node_waiting_to_be_added_also_makes_lease_promises() -> None:
     assert stage.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S)
 
 
-def test_1_2_voters_are_those_of_the_newest_configuration_in_the_log() -> None:
+def test_voters_are_those_of_the_newest_configuration_in_the_log() -> None:
+    """Rule 1.2 of `safety.md`."""
     stage = Stage("ab")
     stage.lead("b")
     stage.answer("b")
@@ -117,7 +123,8 @@ def test_1_2_voters_are_those_of_the_newest_configuration_in_the_log() -> None:
     assert stage.member.lease() != before
 
 
-def test_1_1_a_jump_of_the_wall_clock_drops_the_lease() -> None:
+def test_a_jump_of_the_wall_clock_drops_the_lease() -> None:
+    """Rule 1.1 of `safety.md`."""
     stage = leading()
     stage.answer("b")
     stage.member.drop_lease()
@@ -148,7 +155,8 @@ def test_stepping_down_with_a_frozen_log_ends_the_lease() -> None:
 # ---------------------------------------------------------------------------------- handing over
 
 
-def test_1_5_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
+def test_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
+    """Rule 1.5 of `safety.md`."""
     stage = leading(left_s=0.3)
     stage.answer("b")
     stage.mono += 0.1
@@ -164,7 +172,8 @@ def test_1_5_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
     assert stage.member.lease() is None
 
 
-def test_1_5_leader_steps_down_if_its_transfer_does_not_complete() -> None:
+def test_leader_steps_down_if_its_transfer_does_not_complete() -> None:
+    """Rule 1.5 of `safety.md`."""
     stage = leading()
     stage.answer("b")
     stage.took(stage.member.transfer_leadership("b", stage.now)[1])
@@ -200,7 +209,8 @@ def test_transfer_to_a_lagging_member_is_refused() -> None:
         stage.member.transfer_leadership("b", stage.now)
 
 
-def test_1_5_transfer_target_campaigns_at_once_and_waits_only_the_passed_time() -> None:
+def test_transfer_target_campaigns_at_once_and_waits_only_the_passed_time() -> None:
+    """Rule 1.5 of `safety.md`."""
     stage = Stage("abc")
     stage.mono += 50
     filled(stage, 5)
@@ -215,7 +225,8 @@ def test_1_5_transfer_target_campaigns_at_once_and_waits_only_the_passed_time() 
 
 
 @pytest.mark.parametrize(("peer", "term"), [("c", 1), ("b", 0), ("b", 2)])
-def test_1_5_timeout_now_is_accepted_only_from_the_current_leader(peer: str, term: int) -> None:
+def test_timeout_now_is_accepted_only_from_the_current_leader(peer: str, term: int) -> None:
+    """Rule 1.5 of `safety.md`."""
     stage = Stage("abc")
     stage.connect("b", "c")
     stage.call("b", 1, 2, 0)
@@ -223,7 +234,8 @@ def test_1_5_timeout_now_is_accepted_only_from_the_current_leader(peer: str, ter
     assert (stage.role(), stage.member.term) == ("follower", 1)
 
 
-def test_1_5_lease_release_does_not_apply_to_a_later_election() -> None:
+def test_lease_release_does_not_apply_to_a_later_election() -> None:
+    """Rule 1.5 of `safety.md`."""
     stage = Stage("abc")
     stage.mono += 50
     filled(stage, 5)
@@ -253,7 +265,8 @@ def test_frozen_log_refuses_proposals_until_it_is_unfrozen() -> None:
 # ------------------------------------------------------------------------------------- haste
 
 
-def test_1_6_leader_disconnect_triggers_an_early_election_but_keeps_promises() -> None:
+def test_leader_disconnect_triggers_an_early_election_but_keeps_promises() -> None:
+    """Rule 1.6 of `safety.md`."""
     stage = Stage("abc")
     stage.mono += 50
     stage.connect("b", "c")

@@ -50,7 +50,8 @@ def ends_at(one: LeaseState) -> float:
 # ------------------------------------------------------------------------------------- 1.1, 1.2
 
 
-def test_1_1_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
+def test_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
+    """Rule 1.1 of `safety.md`."""
     one = heard(leader().begin_heartbeat_round(at=5.0), "b")
     dropped = one.forget_rounds()
     assert dropped.lease_interval(VOTERS) is None
@@ -58,7 +59,8 @@ def test_1_1_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> No
     assert ends_at(heard(dropped.begin_heartbeat_round(at=6.0), "b")) == 7.0
 
 
-def test_1_2_lease_runs_from_send_time_and_needs_a_majority() -> None:
+def test_lease_runs_from_send_time_and_needs_a_majority() -> None:
+    """Rule 1.2 of `safety.md`."""
     one = leader().begin_heartbeat_round(at=5.0)
     assert one.lease_interval(VOTERS) is None
     assert ends_at(heard(one, "b")) == 5.0 + L
@@ -68,21 +70,24 @@ def test_1_2_lease_runs_from_send_time_and_needs_a_majority() -> None:
     assert ends_at(heard(later, "c", number=1)) == 6.0
 
 
-def test_1_2_a_majority_of_five_is_three() -> None:
+def test_lease_needs_three_of_five_voters() -> None:
+    """Rule 1.2 of `safety.md`."""
     five = ("a", "b", "c", "d", "e")
     one = heard(leader().begin_heartbeat_round(at=0.0), "b")
     assert one.lease_interval(five) is None
     assert heard(one, "e").lease_interval(five) is not None
 
 
-def test_1_2_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
+def test_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
+    """Rule 1.2 of `safety.md`."""
     one = heard(leader().begin_heartbeat_round(at=0.0), "x", "y")
     assert one.lease_interval(VOTERS) is None
     assert heard(one, "b").lease_interval(("b", "c")) is None
     assert heard(one, "b", "c").lease_interval(("b", "c")) is not None
 
 
-def test_1_2_single_voter_holds_the_lease_without_acknowledgements() -> None:
+def test_single_voter_holds_the_lease_without_acknowledgements() -> None:
+    """Rule 1.2 of `safety.md`."""
     alone = book().become_candidate(1, at=0.0).become_leader().begin_heartbeat_round(at=2.0)
     span = alone.lease_interval(("a",))
     assert span is not None
@@ -92,23 +97,27 @@ def test_1_2_single_voter_holds_the_lease_without_acknowledgements() -> None:
 
 
 @pytest.mark.parametrize(("term", "number"), [(1, 1), (3, 1), (2, 2)])
-def test_1_2_an_acknowledgement_counts_only_for_its_term_and_round(term: int, number: int) -> None:
+def test_an_acknowledgement_counts_only_for_its_term_and_round(term: int, number: int) -> None:
+    """Rule 1.2 of `safety.md`."""
     one = leader(term=2).begin_heartbeat_round(at=0.0)
     assert one.acknowledge("b", term=term, number=number) == one
 
 
-def test_1_2_heartbeat_round_carries_the_lease_duration() -> None:
+def test_heartbeat_round_carries_the_lease_duration() -> None:
+    """Rule 1.2 of `safety.md`."""
     one = leader().begin_heartbeat_round(at=0.0)
     assert one.rounds[-1].lease_s == L
 
 
-def test_1_2_stepping_down_ends_the_lease_at_once() -> None:
+def test_stepping_down_ends_the_lease_at_once() -> None:
+    """Rule 1.2 of `safety.md`."""
     one = heard(leader().begin_heartbeat_round(at=0.0), "b").become_follower()
     assert one.lease_interval(VOTERS) is None
     assert one.confirmed_round(VOTERS) == 0
 
 
-def test_1_2_a_new_term_starts_with_nothing_acknowledged() -> None:
+def test_a_new_term_starts_with_nothing_acknowledged() -> None:
+    """Rule 1.2 of `safety.md`."""
     one = heard(leader().begin_heartbeat_round(at=0.0), "b", "c")
     again = (
         one.become_candidate(2, at=5.0)
@@ -123,11 +132,13 @@ def test_1_2_a_new_term_starts_with_nothing_acknowledged() -> None:
 # ------------------------------------------------------------------------------------------ 1.3
 
 
-def test_1_3_promise_lasts_the_requested_duration_plus_clock_drift() -> None:
+def test_promise_lasts_the_requested_duration_plus_clock_drift() -> None:
+    """Rule 1.3 of `safety.md`."""
     assert book().promise(at=2.0, lease_s=3.0).promised_until == 2.0 + 3.0 * (1 + DRIFT)
 
 
-def test_1_3_the_longest_promise_stays() -> None:
+def test_the_longest_promise_stays() -> None:
+    """Rule 1.3 of `safety.md`."""
     one = book().promise(at=0.0, lease_s=10.0).promise(at=1.0, lease_s=0.5)
     assert one.promised_until == promise_s(10.0)
     assert one.become_follower().promised_until == promise_s(10.0)
@@ -136,22 +147,26 @@ def test_1_3_the_longest_promise_stays() -> None:
     ).promised_until == promise_s(10.0)
 
 
-def test_1_3_leader_is_bound_by_the_promise_that_it_requests() -> None:
+def test_leader_is_bound_by_the_promise_that_it_requests() -> None:
+    """Rule 1.3 of `safety.md`."""
     assert leader().begin_heartbeat_round(at=4.0).promised_until == 4.0 + promise_s(L)
 
 
-def test_1_3_restart_promises_the_longest_lease_ever_acknowledged() -> None:
+def test_restart_promises_the_longest_lease_ever_acknowledged() -> None:
+    """Rule 1.3 of `safety.md`."""
     again = LeaseState.started("a", at=7.0, lease_s=1.0, largest_s=2.5)
     assert again.promised_until == 7.0 + promise_s(2.5)
 
 
-def test_1_3_first_start_promises_the_configured_lease_duration() -> None:
+def test_first_start_promises_the_configured_lease_duration() -> None:
+    """Rule 1.3 of `safety.md`."""
     first = LeaseState.started("a", at=7.0, lease_s=1.0, largest_s=0.0)
     assert first.promised_until == 7.0 + promise_s(1.0)
 
 
 @pytest.mark.parametrize("lease_s", [0.0, -1.0, math.nan, math.inf, LEASE_S_MAX * 1.01])
-def test_1_3_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> None:
+def test_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> None:
+    """Rule 1.3 of `safety.md`."""
     with pytest.raises(InvalidValue):
         book().promise(at=0.0, lease_s=lease_s)
 
@@ -165,41 +180,48 @@ def begins_at(one: LeaseState, *, at: float) -> float:
     return span.begins_at
 
 
-def test_1_4_remaining_promise_time_decreases_to_zero() -> None:
+def test_remaining_promise_time_decreases_to_zero() -> None:
+    """Rule 1.4 of `safety.md`."""
     one = book().promise(at=0.0, lease_s=L)
     assert one.promised_lease_remaining_s(0.5) == promise_s(L) - 0.5
     assert one.promised_lease_remaining_s(9.0) == 0.0
 
 
-def test_1_4_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
+def test_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
+    """Rule 1.4 of `safety.md`."""
     one = book().become_candidate(1, at=0.0)
     one = one.record_vote(1, left_s=0.9, at=0.1).record_vote(1, left_s=0.2, at=0.2)
     assert begins_at(one, at=0.2) == 1.0
 
 
-def test_1_4_new_leader_also_waits_for_its_own_promise() -> None:
+def test_new_leader_also_waits_for_its_own_promise() -> None:
+    """Rule 1.4 of `safety.md`."""
     one = book(promised_until=3.0).become_candidate(1, at=0.0).record_vote(1, left_s=0.1, at=0.0)
     assert begins_at(one, at=0.0) == 3.0
 
 
-def test_1_4_wait_starts_when_the_vote_is_received() -> None:
+def test_wait_starts_when_the_vote_is_received() -> None:
+    """Rule 1.4 of `safety.md`."""
     one = book().become_candidate(1, at=0.0).record_vote(1, left_s=0.9, at=0.5)
     assert begins_at(one, at=0.5) == 1.4
 
 
-def test_1_4_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
+def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
+    """Rule 1.4 of `safety.md`."""
     one = book().become_candidate(2, at=0.0)
     assert one.record_vote(1, left_s=1.0, at=0.0) == one
     assert one.become_leader().record_vote(2, left_s=1.0, at=0.0) == one.become_leader()
 
 
 @pytest.mark.parametrize("left_s", [-0.1, math.nan, math.inf, PROMISE_S_MAX * 1.01])
-def test_1_4_vote_with_an_out_of_range_promise_is_rejected(left_s: float) -> None:
+def test_vote_with_an_out_of_range_promise_is_rejected(left_s: float) -> None:
+    """Rule 1.4 of `safety.md`."""
     with pytest.raises(InvalidValue):
         book().become_candidate(1, at=0.0).record_vote(1, left_s=left_s, at=0.0)
 
 
-def test_1_4_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
+def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
+    """Rule 1.4 of `safety.md`."""
     one = (
         book()
         .become_candidate(1, at=0.0)
@@ -212,7 +234,8 @@ def test_1_4_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
 # ------------------------------------------------------------------------------------------ 1.5
 
 
-def test_1_5_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
+def test_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
+    """Rule 1.5 of `safety.md`."""
     one, release = heard(leader().begin_heartbeat_round(at=0.0), "b").release(at=0.1)
     assert release == LeaseRelease(term=1, wait_s=0.0)
     assert one.lease_interval(VOTERS) is None
@@ -226,7 +249,8 @@ def test_1_5_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
     assert heard(again, "b").lease_interval(VOTERS) is not None
 
 
-def test_1_5_release_passes_the_remaining_wait_to_the_successor() -> None:
+def test_release_passes_the_remaining_wait_to_the_successor() -> None:
+    """Rule 1.5 of `safety.md`."""
     _, release = leader(left_s=0.8).begin_heartbeat_round(at=0.0).release(at=0.3)
     assert release.wait_s == pytest.approx(0.5)
     successor = book("b", promised_until=9.0).become_candidate(2, at=4.0, release=release)
@@ -238,7 +262,8 @@ def test_1_5_release_passes_the_remaining_wait_to_the_successor() -> None:
     assert span.begins_at == pytest.approx(4.5)
 
 
-def test_1_5_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
+def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
+    """Rule 1.5 of `safety.md`."""
     late = book(promised_until=9.0).become_candidate(3, at=4.0, release=LeaseRelease(1, 0.0))
     assert begins_at(late.record_vote(3, left_s=0.0, at=4.0), at=4.0) == 9.0
     successor = book(promised_until=9.0).become_candidate(2, at=4.0, release=LeaseRelease(1, 0.0))

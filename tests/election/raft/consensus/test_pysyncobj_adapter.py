@@ -129,7 +129,8 @@ class Bare:
         self.transport.receive("b", type="append_entries", **message)
 
 
-def test_upstream_1_accepts_concurrent_membership_changes() -> None:
+def test_upstream_accepts_concurrent_membership_changes() -> None:
+    """Defect 1 of pysyncobj."""
     bare = Bare("")
     for _ in range(3):
         bare.at(10)
@@ -140,7 +141,8 @@ def test_upstream_1_accepts_concurrent_membership_changes() -> None:
     assert len(bare.raft.otherNodes) == 3
 
 
-def test_upstream_2_truncates_acknowledged_entries() -> None:
+def test_upstream_truncates_acknowledged_entries() -> None:
+    """Defect 2 of pysyncobj."""
     bare = Bare("bcde")
     bare.call(entries=bare.entries(2, 20))
     assert bare.transport.sent[-1][1]["next_node_idx"] == 21
@@ -148,7 +150,8 @@ def test_upstream_2_truncates_acknowledged_entries() -> None:
     assert bare.get("raftLog")[-1][1] == 5
 
 
-def test_upstream_3_counts_answers_of_any_term() -> None:
+def test_upstream_counts_replies_of_any_term() -> None:
+    """Defect 3 of pysyncobj."""
     bare = Bare("bc")
     bare.transport.receive("b", type="response_vote", term=bare.stand())
     last = bare.get("raftLog")[-1][1]
@@ -159,7 +162,8 @@ def test_upstream_3_counts_answers_of_any_term() -> None:
     assert bare.raft.raftCommitIndex == last
 
 
-def test_upstream_8_counts_one_vote_twice() -> None:
+def test_upstream_counts_one_vote_twice() -> None:
+    """Defect 8 of pysyncobj."""
     bare = Bare("bcde")
     term = bare.stand()
     for _ in range(2):
@@ -167,7 +171,8 @@ def test_upstream_8_counts_one_vote_twice() -> None:
     assert bare.get("raftState") == pysyncobj_adapter.LEADER
 
 
-def test_upstream_9_does_not_reply_to_a_stale_leader() -> None:
+def test_upstream_does_not_reply_to_a_stale_leader() -> None:
+    """Defect 9 of pysyncobj."""
     bare = Bare("bc")
     bare.call(term=5, entries=[])
     sent = len(bare.transport.sent)
@@ -175,7 +180,8 @@ def test_upstream_9_does_not_reply_to_a_stale_leader() -> None:
     assert len(bare.transport.sent) == sent
 
 
-def test_upstream_17_crashes_on_a_reply_from_an_unknown_member() -> None:
+def test_upstream_crashes_on_a_reply_from_an_unknown_member() -> None:
+    """Defect 17 of pysyncobj."""
     bare = Bare("bc")
     bare.transport.receive("b", type="response_vote", term=bare.stand())
     with pytest.raises(KeyError):

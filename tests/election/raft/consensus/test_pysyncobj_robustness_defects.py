@@ -38,7 +38,8 @@ from tests.election.raft.member_harness import Stage, configuration, filled, sna
 
 
 @pytest.mark.parametrize("after", [configuration("bc"), configuration("bc", "a")])
-def test_10_nonvoter_never_starts_an_election(after: object) -> None:
+def test_nonvoter_never_starts_an_election(after: object) -> None:
+    """Defect 10 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b", "c")
     change = ConfigurationChange(configuration("abc"), after)  # type: ignore[arg-type]
@@ -49,7 +50,8 @@ def test_10_nonvoter_never_starts_an_election(after: object) -> None:
     assert stage.said(PreVote) == []
 
 
-def test_10_node_without_a_cluster_never_starts_an_election() -> None:
+def test_node_without_a_cluster_never_starts_an_election() -> None:
+    """Defect 10 of pysyncobj."""
     stage = Stage("")
     for _ in range(20):
         stage.wait(2)
@@ -58,7 +60,8 @@ def test_10_node_without_a_cluster_never_starts_an_election() -> None:
     assert stage.member.deadline() == float("inf")
 
 
-def test_10_member_id_with_a_new_state_directory_never_starts_an_election() -> None:
+def test_member_id_with_a_new_state_directory_never_starts_an_election() -> None:
+    """Defect 10 of pysyncobj."""
     stage = Stage("abc")
     stage.store.durable = replace(stage.store.durable, incarnation="ff")
     stage.restart()
@@ -69,7 +72,8 @@ def test_10_member_id_with_a_new_state_directory_never_starts_an_election() -> N
 # ------------------------------------------------------------------------------------------ 11
 
 
-def test_11_an_old_snapshot_overwrites_nothing() -> None:
+def test_an_old_snapshot_overwrites_nothing() -> None:
+    """Defect 11 of pysyncobj."""
     stage = Stage("abc")
     filled(stage, 9)
     stage.call("b", 1, 9, 1, commit=9)
@@ -81,7 +85,8 @@ def test_11_an_old_snapshot_overwrites_nothing() -> None:
     assert stage.said(AppendEntriesReply)[-1].next_index == 6
 
 
-def test_11_chunked_snapshot_is_installed_atomically() -> None:
+def test_chunked_snapshot_is_installed_atomically() -> None:
+    """Defect 11 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b")
     state = b"one\ntwo\nthree"
@@ -106,7 +111,8 @@ def test_11_chunked_snapshot_is_installed_atomically() -> None:
     assert stage.machine.lines == [b"one", b"two", b"three"]
 
 
-def test_11_pieces_of_two_snapshots_do_not_mix() -> None:
+def test_pieces_of_two_snapshots_do_not_mix() -> None:
+    """Defect 11 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b")
     first, _ = snapshot_pieces(b"one\ntwo", 40, 1, 4)
@@ -121,7 +127,8 @@ def test_11_pieces_of_two_snapshots_do_not_mix() -> None:
     assert stage.member.applied == 50
 
 
-def test_11_membership_from_an_installed_snapshot_takes_effect() -> None:
+def test_membership_from_an_installed_snapshot_takes_effect() -> None:
+    """Defect 11 of pysyncobj."""
     stage = Stage("")
     stage.connect("b")
     [piece] = snapshot_pieces(b"state", 7, 1)
@@ -134,7 +141,8 @@ def test_11_membership_from_an_installed_snapshot_takes_effect() -> None:
     assert stage.role() == "leader"
 
 
-def test_11_entries_after_an_installed_snapshot_are_kept() -> None:
+def test_entries_after_an_installed_snapshot_are_kept() -> None:
+    """Defect 11 of pysyncobj."""
     stage = Stage("abc")
     filled(stage, 9)
     [piece] = snapshot_pieces(b"state", 7, 1)
@@ -145,7 +153,8 @@ def test_11_entries_after_an_installed_snapshot_are_kept() -> None:
 # ------------------------------------------------------------------------------------------ 12
 
 
-def test_12_a_member_far_behind_is_not_flooded() -> None:
+def test_a_member_far_behind_is_not_flooded() -> None:
+    """Defect 12 of pysyncobj."""
     stage = Stage("abc", settings=RaftSettings(LAN, compact_every=10, keep=2))
     stage.lead("b")
     for i in range(30):
@@ -165,7 +174,8 @@ def test_12_a_member_far_behind_is_not_flooded() -> None:
     assert len(stage.said(AppendEntries, "c")) <= 60
 
 
-def test_12_readded_member_is_probed_before_it_is_sent_a_snapshot() -> None:
+def test_readded_member_is_probed_before_it_is_sent_a_snapshot() -> None:
+    """Defect 12 of pysyncobj."""
     stage = Stage("abc", settings=RaftSettings(LAN, compact_every=10, keep=2))
     stage.lead("b", "c")
     stage.answer("b")
@@ -182,7 +192,8 @@ def test_12_readded_member_is_probed_before_it_is_sent_a_snapshot() -> None:
     assert [one.prev_index for one in stage.said(AppendEntries, "c")] == [stage.member.journal.last]
 
 
-def test_12_a_member_that_answers_nothing_is_sent_a_bounded_number_of_entries() -> None:
+def test_unresponsive_member_is_sent_a_bounded_number_of_entries() -> None:
+    """Defect 12 of pysyncobj."""
     stage = Stage("abc")
     stage.lead("b", "c")
     for i in range(50):
@@ -194,7 +205,8 @@ def test_12_a_member_that_answers_nothing_is_sent_a_bounded_number_of_entries() 
     assert len(stage.said(AppendEntries, "c")[-1].entries) > 40
 
 
-def test_12_reconnect_resets_the_in_flight_limit() -> None:
+def test_reconnect_resets_the_in_flight_limit() -> None:
+    """Defect 12 of pysyncobj."""
     stage = Stage("abc")
     stage.lead("b", "c")
     stage.answer("c")
@@ -206,9 +218,10 @@ def test_12_reconnect_resets_the_in_flight_limit() -> None:
     assert any(len(one.entries) == 50 for one in stage.said(AppendEntries, "c"))
 
 
-def test_12_in_flight_limit_applies_when_a_lagging_member_starts_responding(
+def test_in_flight_limit_applies_when_a_lagging_member_starts_responding(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """Defect 12 of pysyncobj."""
     monkeypatch.setattr(replication, "BATCH_BYTES_MAX", 1)
     stage = Stage("abc")
     term = stage.lead("b")
@@ -221,7 +234,8 @@ def test_12_in_flight_limit_applies_when_a_lagging_member_starts_responding(
     assert len(stage.said(AppendEntries, "c")) == 1 + INFLIGHT_MAX
 
 
-def test_13_reply_to_a_message_that_was_never_sent_stops_the_member() -> None:
+def test_reply_to_a_message_that_was_never_sent_stops_the_member() -> None:
+    """Defect 13 of pysyncobj."""
     for sequence, after in ((99, 2), (1, 99)):
         stage = Stage("abc")
         term = stage.lead("b")
@@ -232,7 +246,8 @@ def test_13_reply_to_a_message_that_was_never_sent_stops_the_member() -> None:
 # ------------------------------------------------------------------------------------------ 13
 
 
-def test_13_log_conflict_reply_skips_back_a_whole_term() -> None:
+def test_log_conflict_reply_skips_back_a_whole_term() -> None:
+    """Defect 13 of pysyncobj."""
     stage = Stage("abc")
     filled(stage, 90, term=1)
     stage.connect("c")
@@ -243,7 +258,8 @@ def test_13_log_conflict_reply_skips_back_a_whole_term() -> None:
     assert heard.next_index == 3
 
 
-def test_13_rejected_append_is_resent_immediately_and_only_once() -> None:
+def test_rejected_append_is_resent_immediately_and_only_once() -> None:
+    """Defect 13 of pysyncobj."""
     stage = Stage("abc")
     term = stage.lead("b")
     for i in range(9):
@@ -260,7 +276,8 @@ def test_13_rejected_append_is_resent_immediately_and_only_once() -> None:
 # ------------------------------------------------------------------------------------------ 14
 
 
-def test_14_a_command_is_never_cut_into_pieces() -> None:
+def test_a_command_is_never_cut_into_pieces() -> None:
+    """Defect 14 of pysyncobj."""
     stage = Stage("abc")
     stage.lead("b")
     large = bytes(COMMAND_BYTES_MAX - 2)
@@ -274,7 +291,8 @@ def test_14_a_command_is_never_cut_into_pieces() -> None:
 # ------------------------------------------------------------------------------------------ 15
 
 
-def test_15_command_that_raises_returns_its_error_and_later_commands_apply() -> None:
+def test_command_that_raises_returns_its_error_and_later_commands_apply() -> None:
+    """Defect 15 of pysyncobj."""
     stage = Stage("a")
     stage.wait(1)
     stage.machine.raises = b"poison"
@@ -287,7 +305,8 @@ def test_15_command_that_raises_returns_its_error_and_later_commands_apply() -> 
     assert stage.machine.lines == [b"fine"]
 
 
-def test_15_a_command_of_an_unknown_version_stops_the_member() -> None:
+def test_a_command_of_an_unknown_version_stops_the_member() -> None:
+    """Defect 15 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b")
     newer = RaftEntry(b"\x00\x09data", 3, 1)
@@ -298,9 +317,10 @@ def test_15_a_command_of_an_unknown_version_stops_the_member() -> None:
 # ------------------------------------------------------------------------------------------ 16
 
 
-def test_16_error_while_saving_a_snapshot_is_raised_not_swallowed(
+def test_error_while_saving_a_snapshot_is_raised_not_swallowed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """Defect 16 of pysyncobj."""
     stage = Stage("a")
     stage.wait(1)
     stage.propose(b"x")
@@ -313,7 +333,8 @@ def test_16_error_while_saving_a_snapshot_is_raised_not_swallowed(
         stage.member.snapshot(stage.now)
 
 
-def test_16_pickle_is_never_called(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pickle_is_never_called(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Defect 16 of pysyncobj."""
     import pysyncobj.pickle as upstream
 
     def refuse(*_: Any, **__: Any) -> None:
@@ -336,7 +357,8 @@ def test_16_pickle_is_never_called(monkeypatch: pytest.MonkeyPatch) -> None:
 # ------------------------------------------------------------------------------------------ 17
 
 
-def test_17_reply_from_a_removed_member_is_ignored() -> None:
+def test_reply_from_a_removed_member_is_ignored() -> None:
+    """Defect 17 of pysyncobj."""
     stage = Stage("abc")
     term = stage.lead("b", "c")
     stage.answer("b")
@@ -349,7 +371,8 @@ def test_17_reply_from_a_removed_member_is_ignored() -> None:
 # ------------------------------------------------------------------------------------------ 18
 
 
-def test_18_each_proposal_gets_exactly_one_outcome() -> None:
+def test_each_proposal_gets_exactly_one_outcome() -> None:
+    """Defect 18 of pysyncobj."""
     stage = Stage("abc")
     stage.lead("b")
     kept, lost = stage.propose(b"kept"), stage.propose(b"lost")
@@ -365,7 +388,8 @@ def test_18_each_proposal_gets_exactly_one_outcome() -> None:
     ]
 
 
-def test_18_proposal_overtaken_by_a_snapshot_has_an_unknown_outcome() -> None:
+def test_proposal_overtaken_by_a_snapshot_has_an_unknown_outcome() -> None:
+    """Defect 18 of pysyncobj."""
     stage = Stage("abc")
     term = stage.lead("b")
     ticket = stage.propose(b"x")
@@ -375,7 +399,8 @@ def test_18_proposal_overtaken_by_a_snapshot_has_an_unknown_outcome() -> None:
     assert [(one.ticket, one.outcome) for one in stage.finished] == [(ticket, "unknown")]
 
 
-def test_18_a_follower_forwards_nothing() -> None:
+def test_a_follower_forwards_nothing() -> None:
+    """Defect 18 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b")
     stage.call("b", 1, 2, 0)

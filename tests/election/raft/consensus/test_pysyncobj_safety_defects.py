@@ -27,7 +27,8 @@ from tests.election.raft.member_harness import Stage, configuration, entry, fill
 # ------------------------------------------------------------------------------------------- 1
 
 
-def test_1_only_one_membership_change_can_be_in_progress() -> None:
+def test_only_one_membership_change_can_be_in_progress() -> None:
+    """Defect 1 of pysyncobj."""
     stage = Stage("abc")
     stage.lead("b")
     change = stage.member.propose_configuration
@@ -41,7 +42,8 @@ def test_1_only_one_membership_change_can_be_in_progress() -> None:
     stage.took(change(configuration("abcd"), stage.now)[1])
 
 
-def test_1_membership_change_may_differ_by_only_one_voter() -> None:
+def test_membership_change_may_differ_by_only_one_voter() -> None:
+    """Defect 1 of pysyncobj."""
     stage = Stage("abc")
     stage.lead("b")
     stage.answer("b")
@@ -55,7 +57,8 @@ def test_1_membership_change_may_differ_by_only_one_voter() -> None:
 # ------------------------------------------------------------------------------------------- 2
 
 
-def test_2_resent_shorter_append_does_not_truncate_the_log() -> None:
+def test_resent_shorter_append_does_not_truncate_the_log() -> None:
+    """Defect 2 of pysyncobj."""
     stage = Stage("abcde")
     filled(stage, 20)
     again = stage.call("b", 1, 2, 0, *(entry(i, 1) for i in range(3, 6)), commit=20)
@@ -65,7 +68,8 @@ def test_2_resent_shorter_append_does_not_truncate_the_log() -> None:
     assert stage.member.commit == 5
 
 
-def test_2_only_conflicting_entries_are_truncated() -> None:
+def test_only_conflicting_entries_are_truncated() -> None:
+    """Defect 2 of pysyncobj."""
     stage = Stage("abcde")
     filled(stage, 8)
     stage.connect("c")
@@ -76,7 +80,8 @@ def test_2_only_conflicting_entries_are_truncated() -> None:
 # ------------------------------------------------------------------------------------------- 3
 
 
-def test_2_noncontiguous_entries_are_ignored() -> None:
+def test_noncontiguous_entries_are_ignored() -> None:
+    """Defect 2 of pysyncobj."""
     stage = Stage("abc")
     filled(stage, 4)
     assert stage.call("b", 1, 4, 1, entry(5, 1), entry(7, 1)) is None
@@ -85,7 +90,8 @@ def test_2_noncontiguous_entries_are_ignored() -> None:
     assert filled(stage, 6).next_index == 7
 
 
-def test_3_reply_from_an_older_term_does_not_advance_the_commit_index() -> None:
+def test_reply_from_an_older_term_does_not_advance_the_commit_index() -> None:
+    """Defect 3 of pysyncobj."""
     stage = Stage("abc")
     term = stage.lead("b")
     stage.propose(b"x")
@@ -96,7 +102,8 @@ def test_3_reply_from_an_older_term_does_not_advance_the_commit_index() -> None:
     assert stage.member.commit == last
 
 
-def test_3_leader_steps_down_on_a_reply_from_a_newer_term() -> None:
+def test_leader_steps_down_on_a_reply_from_a_newer_term() -> None:
+    """Defect 3 of pysyncobj."""
     stage = Stage("abc")
     term = stage.lead("b")
     stage.answer("b", term=term + 3)
@@ -107,7 +114,8 @@ def test_3_leader_steps_down_on_a_reply_from_a_newer_term() -> None:
 # --------------------------------------------------------------------------------------- 4, 5
 
 
-def test_4_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
+def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
+    """Defect 4 of pysyncobj."""
     stage = Stage("a", settings=RaftSettings(LAN, compact_every=10**6, keep=2))
     stage.wait(1)
     for i in range(9):
@@ -136,7 +144,7 @@ def propose_alone(stage: Stage) -> None:
 @pytest.mark.parametrize(
     ("voters", "act"), [("abc", ask_for_a_vote), ("abc", send_an_entry), ("a", propose_alone)]
 )
-def test_5_no_message_or_outcome_is_emitted_before_it_is_durable(
+def test_no_message_or_outcome_is_emitted_before_it_is_durable(
     voters: str, act: Callable[[Stage], None]
 ) -> None:
     """Defect 5: if the disk accepts no writes, no vote, acknowledgement or outcome is sent."""
@@ -153,7 +161,8 @@ def test_5_no_message_or_outcome_is_emitted_before_it_is_durable(
         stage.wait(1)
 
 
-def test_5_term_and_vote_outlive_a_crash() -> None:
+def test_term_and_vote_outlive_a_crash() -> None:
+    """Defect 5 of pysyncobj."""
     stage = Stage("abc")
     stage.receive("b", RequestVote(7, 9, 5))
     assert [vote.term for vote in stage.said(RequestVoteReply, "b")] == [7]
@@ -163,7 +172,8 @@ def test_5_term_and_vote_outlive_a_crash() -> None:
     assert stage.said(RequestVoteReply, "c") == []
 
 
-def test_5_longest_acknowledged_lease_duration_survives_a_crash() -> None:
+def test_longest_acknowledged_lease_duration_survives_a_crash() -> None:
+    """Defect 5 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b")
     stage.call("b", 1, 2, 0, lease_s=5.0)
@@ -172,7 +182,8 @@ def test_5_longest_acknowledged_lease_duration_survives_a_crash() -> None:
     assert stage.said(RequestVoteReply, "c")[-1].left_s == pytest.approx(5.5)
 
 
-def test_5_leader_remembers_its_lease_duration_after_restarting_with_a_shorter_one() -> None:
+def test_leader_remembers_its_lease_duration_after_restarting_with_a_shorter_one() -> None:
+    """Defect 5 of pysyncobj."""
     stage = Stage("abc", settings=RaftSettings(WAN))
     stage.lead("b")
     stage.settings = RaftSettings(LAN)
@@ -184,7 +195,8 @@ def test_5_leader_remembers_its_lease_duration_after_restarting_with_a_shorter_o
 # ------------------------------------------------------------------------------------------- 6
 
 
-def test_6_entries_not_matched_against_the_leader_are_not_committed() -> None:
+def test_entries_not_matched_against_the_leader_are_not_committed() -> None:
+    """Defect 6 of pysyncobj."""
     stage = Stage("abcde")
     filled(stage, 6)
     stage.connect("c")
@@ -199,7 +211,8 @@ def test_6_entries_not_matched_against_the_leader_are_not_committed() -> None:
 # ------------------------------------------------------------------------------------------- 7
 
 
-def test_7_restart_uses_the_latest_membership_even_if_uncommitted() -> None:
+def test_restart_uses_the_latest_membership_even_if_uncommitted() -> None:
+    """Defect 7 of pysyncobj."""
     stage = Stage("a")
     stage.wait(1)
     ticket = 0
@@ -220,7 +233,8 @@ def test_7_restart_uses_the_latest_membership_even_if_uncommitted() -> None:
     assert stage.member.term == 1
 
 
-def test_7_truncated_membership_change_is_reverted() -> None:
+def test_truncated_membership_change_is_reverted() -> None:
+    """Defect 7 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b", "c")
     change = ConfigurationChange(configuration("abc"), configuration("abcd"))
@@ -233,7 +247,8 @@ def test_7_truncated_membership_change_is_reverted() -> None:
 # ------------------------------------------------------------------------------------------- 8
 
 
-def test_8_duplicate_votes_and_votes_of_nonvoters_do_not_count() -> None:
+def test_duplicate_votes_and_votes_of_nonvoters_do_not_count() -> None:
+    """Defect 8 of pysyncobj."""
     stage = Stage("abcde", nonvoters="f")
     stage.connect(*"bcdef")
     stage.wait(10)
@@ -246,7 +261,8 @@ def test_8_duplicate_votes_and_votes_of_nonvoters_do_not_count() -> None:
     assert stage.role() == "leader"
 
 
-def test_8_a_vote_of_another_term_does_not_count() -> None:
+def test_a_vote_of_another_term_does_not_count() -> None:
+    """Defect 8 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b")
     stage.wait(10)
@@ -259,7 +275,8 @@ def test_8_a_vote_of_another_term_does_not_count() -> None:
 # ------------------------------------------------------------------------------------------- 9
 
 
-def test_9_term_does_not_increase_without_granted_pre_votes() -> None:
+def test_term_does_not_increase_without_granted_pre_votes() -> None:
+    """Defect 9 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b", "c")
     for _ in range(20):
@@ -269,7 +286,8 @@ def test_9_term_does_not_increase_without_granted_pre_votes() -> None:
     assert stage.said(RequestVote) == []
 
 
-def test_9_pre_vote_for_another_term_does_not_count() -> None:
+def test_pre_vote_for_another_term_does_not_count() -> None:
+    """Defect 9 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b")
     stage.wait(10)
@@ -279,7 +297,8 @@ def test_9_pre_vote_for_another_term_does_not_count() -> None:
     assert stage.said(RequestVote) == []
 
 
-def test_9_pre_vote_is_denied_while_the_leader_is_active() -> None:
+def test_pre_vote_is_denied_while_the_leader_is_active() -> None:
+    """Defect 9 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b", "c")
     stage.call("b", 1, 2, 0)
@@ -294,7 +313,8 @@ def test_9_pre_vote_is_denied_while_the_leader_is_active() -> None:
     assert not stage.said(PreVoteReply, "c")[-1].granted
 
 
-def test_9_leader_denies_pre_votes() -> None:
+def test_leader_denies_pre_votes() -> None:
+    """Defect 9 of pysyncobj."""
     stage = Stage("abc")
     term = stage.lead("b")
     stage.mono += 0.3
@@ -302,7 +322,8 @@ def test_9_leader_denies_pre_votes() -> None:
     assert stage.said(PreVoteReply, "c") == [PreVoteReply(term + 1, term, granted=False)]
 
 
-def test_9_pre_votes_are_discarded_when_the_term_changes() -> None:
+def test_pre_votes_are_discarded_when_the_term_changes() -> None:
+    """Defect 9 of pysyncobj."""
     stage = Stage("abcde")
     stage.connect("b", "c")
     stage.wait(10)
@@ -314,7 +335,8 @@ def test_9_pre_votes_are_discarded_when_the_term_changes() -> None:
     assert stage.said(PreVote, "b")[-1].term == 5
 
 
-def test_9_stale_leader_gets_a_stale_term_reply_and_steps_down() -> None:
+def test_stale_leader_gets_a_stale_term_reply_and_steps_down() -> None:
+    """Defect 9 of pysyncobj."""
     stage = Stage("abc")
     stage.connect("b", "c")
     stage.call("b", 5, 2, 0)
@@ -326,7 +348,8 @@ def test_9_stale_leader_gets_a_stale_term_reply_and_steps_down() -> None:
     assert (leader.member.role, leader.member.term) == ("follower", term + 4)
 
 
-def test_9_a_leader_that_no_majority_answers_steps_down_soon() -> None:
+def test_leader_without_replies_from_a_majority_steps_down_soon() -> None:
+    """Defect 9 of pysyncobj."""
     stage = Stage("abc")
     stage.lead("b")
     stage.answer("b")

@@ -71,7 +71,7 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
         await made.wait_lease()
 
 
-async def test_rule_5_3_the_first_lease_begins_after_any_of_an_older_cluster(
+async def test_the_first_lease_begins_after_any_of_an_older_cluster(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Rule 5.3: members may have lost directories in which they had just acknowledged a lease."""

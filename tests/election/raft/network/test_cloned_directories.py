@@ -76,7 +76,7 @@ async def test_clone_of_a_running_member_is_rejected(autojump_clock: Clock, tmp_
             await a.raft("add_voter", "b", "copy:1", "0")
 
 
-async def test_rule_5_2_process_is_not_admitted_while_one_voter_objects(
+async def test_process_is_not_admitted_while_one_voter_objects(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Rule 5.2: nor with a voter that has no contact with the member, and so does not object."""

@@ -63,7 +63,7 @@ async def test_command_waits_out_a_transfer_and_runs_once(tmp_path: Path) -> Non
         assert [len(made.daemons[name].performed) for name in "abc"] == [0, 3, 0]
 
 
-async def test_refusal_is_not_retried_under_a_steady_leader(tmp_path: Path) -> None:
+async def test_refusal_is_not_retried_under_a_stable_leader(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b") as (made, _):
         await trio.sleep(0.5)
         with trio.fail_after(1), pytest.raises(CommandRefused, match=r"^not this one$"):

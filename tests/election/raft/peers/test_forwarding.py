@@ -89,7 +89,7 @@ async def test_alerts_of_the_leader_are_shown_by_all_members(
         assert ("held", "h1") not in follower.rows
 
 
-async def test_follower_tells_a_resolved_alert_from_one_that_ends_with_the_leader(
+async def test_follower_distinguishes_a_resolved_alert_from_one_that_ends_with_the_leader(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -176,7 +176,7 @@ async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
         assert (new.facts["outage", "x"], old.facts["outage", "x"]) == (facts, None)
 
 
-async def test_forwarded_command_is_answered_only_by_its_addressee_while_it_leads(
+async def test_forwarded_command_is_served_only_by_its_addressee_while_it_leads(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):

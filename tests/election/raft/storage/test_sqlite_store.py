@@ -331,7 +331,7 @@ def test_what_another_program_wrote_is_refused(tmp_path: Path, statement: str, r
 
 
 @pytest.mark.parametrize("content", [b"not a database at all, but long enough", b"\0" * 8192])
-def test_a_file_that_is_no_database_is_refused(tmp_path: Path, content: bytes) -> None:
+def test_file_that_is_not_a_database_is_refused(tmp_path: Path, content: bytes) -> None:
     (tmp_path / DATABASE_NAME).write_bytes(content)
     with pytest.raises(StoreError):
         read(tmp_path)
