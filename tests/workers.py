@@ -115,7 +115,7 @@ class Workers:
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool | None:
         if session.testsfailed or session.config.option.collectonly:
-            return None  # pytest's own loop says what is the matter
+            return None  # pytest's own loop reports the problem
         terminal = session.config.pluginmanager.getplugin("terminalreporter")
         terminal.showfspath = False
         self._session = session

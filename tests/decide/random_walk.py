@@ -81,7 +81,7 @@ class Walk(SlowWorld):
         if change.after is None:
             other = "A" if change.key.rtype == "AAAA" else "AAAA"
             also = next((c for c in plan.changes if c.key == RRsetKey(lb.name, other)), None)
-            # By what was read: nobody sees an edit by hand before the next reading.
+            # Judged by the last read: a manual edit is invisible until the next one.
             known = self.controller._zones.by_name[plan.zone].rrsets
             stays = also.after is not None if also else RRsetKey(lb.name, other) in known
             assert stays or lb.policy.when_all_down == "none", f"empties {change.key}"
@@ -233,7 +233,7 @@ class Walk(SlowWorld):
             self.records.pop(key, None)
 
     def _stall(self) -> None:
-        self.step(LoopStalled(0.5))  # too short to make anybody's word doubtful
+        self.step(LoopStalled(0.5))  # too short to make any report stale
         self.since_stall = set()
         self.step(LoopStalled(5.0))
 
@@ -257,7 +257,7 @@ class Walk(SlowWorld):
         self.reload(self.configurations[0])
         for agent in AGENTS:
             self._say(agent, UP)
-        for _ in range(65):  # minutes: some things are told for an hour
+        for _ in range(65):  # minutes: some alerts last for an hour
             self.drain()
             if self.lease is None:
                 self.gain_lease()

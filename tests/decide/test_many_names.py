@@ -67,7 +67,7 @@ def passes_until(world: World, event: Event, is_done) -> int:
 def test_failover_does_not_wait_for_new_names() -> None:
     world = started()
     configure(world, [balancer(OLD, A, B), *others(count=1000)])
-    # One report has the first votes on all new names, and the death.
+    # One report has the first votes on all new names, and the failure.
     assert passes_until(world, report(world, A), lambda: world.dns(OLD) == (B,)) == 2
 
 

@@ -267,7 +267,7 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
     assert answer.sentence == f"approved the configuration of {WWW}"
     assert (world.dns(WWW), world.dns(other)) == ((A,), (A, B))
     assert world.state.checkpoint.precedent.digest == "old"
-    # Whoever has the old file asks before it takes that back.
+    # A member with the old file needs approval to revert that.
     again = heir(world, lb(A, B), balancer(other, A, B), digest="old")
     assert (again.dns(WWW), again.dns(other)) == ((A,), (A, B))
     assert again.kinds().count("held-configuration") == 1

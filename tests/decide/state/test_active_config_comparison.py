@@ -27,7 +27,7 @@ def test_unapproved_priority_change_moves_no_traffic() -> None:
     assert world.dns(WWW) == (A,)
     world.vote_all({A: "down"})
     world.wait(5)
-    # Its death is no matter of priorities, but who takes its place is: in doubt it stays.
+    # Its failure does not depend on priorities, but its replacement does: in doubt it stays.
     assert world.dns(WWW) == (A,)
     assert "held-configuration" in world.kinds()
 

@@ -44,7 +44,7 @@ def test_change_is_reported_as_applied_only_after_a_read_confirms_it(landed: boo
     assert change.attempts == (1 if landed else 2)
     assert ("lost" in change.reason) is landed
     assert sum("withdraws" in text for kind, text in world.log if kind == "applied") == 1
-    # The name servers are asked for it, as for any other change.
+    # It is verified at the name servers, like any other change.
     assert world.expected[ZONE][RRsetKey(WWW, "A")].plan_id == change.plan_id
 
 

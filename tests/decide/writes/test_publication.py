@@ -217,7 +217,7 @@ def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -
     assert unverified.expected == {}
 
 
-# ----------------------------------------------------------------------------- what people see
+# ---------------------------------------------------------------------- what the operator sees
 
 
 def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:

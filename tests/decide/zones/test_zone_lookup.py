@@ -194,9 +194,9 @@ def test_zone_read_back_off_ends_once_another_zone_reaches_the_server() -> None:
         assert not world.reads_held
         world.wait(45, keep_fresh=False)
     answer({other: silent, one: None})
-    answer({other: silent})  # asked again at once
+    answer({other: silent})  # retried at once
 
-    # One that fails while the server answers for others goes on waiting.
+    # One that fails while the server responds for others keeps waiting.
     world.feed(ZonesPossiblyChanged((one,)))
     answer({one: None})
     assert not world.reads_held

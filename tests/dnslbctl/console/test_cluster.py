@@ -169,7 +169,7 @@ async def decide_at_a_follower(hands: Hands, cluster: Cluster) -> None:
     await to_endpoint(hands, "192.0.2.3")
     await hands.press("d")
     await hands.write("disk swap")
-    # The order may say that the address is still in DNS: a machine that stalled withdraws later.
+    # The reply may show the address still in DNS: a machine that stalled withdraws later.
     await obey(hands, "drained")
     await in_thread(lambda: cluster.wait(lambda: answer(cluster) == {"1", "2"}))
     await hands.press("w")

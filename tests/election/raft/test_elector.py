@@ -416,7 +416,7 @@ async def test_guard_state_ages_by_the_local_clock_and_by_wall_time_during_downt
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         b, c = made.daemons["b"], made.daemons["c"]
-        b.clock.jump_wall(5000)  # whatever its wall clock says
+        b.clock.jump_wall(5000)  # whatever its wall clock shows
         await trio.sleep(1)
         await a.member.store.propose((decisions("1"),))
         await trio.sleep(3)

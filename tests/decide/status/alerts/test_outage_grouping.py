@@ -107,7 +107,7 @@ def test_warn_below_sets_when_an_outage_becomes_a_warning(
     warn_below: float, severities: list[str]
 ) -> None:
     world = living(balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)]))
-    world.command("drain", "192.0.2.4")  # is not dead
+    world.command("drain", "192.0.2.4")  # is not down
     die(world, "192.0.2.1")
     world.feed(SettingsChanged(replace(world.settings, warn_below=warn_below)))
     seen = [outages(world)[0].severity]

@@ -116,7 +116,7 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
                 assert _find_inconsistency(store.durable) is None
 
 
-# ------------------------------------------------------------------------------ the laws of Raft
+# ----------------------------------------------------------------------------- Raft's invariants
 
 
 def test_index_gap_older_term_and_truncating_a_committed_entry_are_refused() -> None:

@@ -165,7 +165,7 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
         with pytest.raises(CommandRefused, match="is not a member"):
             await admin.remove("z")
         await admin.remove("c")
-        # a, b and d are left, and d is down: without b nobody could decide.
+        # a, b and d are left, and d is down: without b there would be no quorum.
         with pytest.raises(CommandRefused, match="2 voters with a quorum of 2, but only"):
             await admin.remove("b")
         assert leader.member.configuration.voters == {"a", "b", "d"}

@@ -179,7 +179,7 @@ async def test_bootstrap_after_losing_all_disks_creates_a_new_epoch(
         assert len(epochs) == 2
 
 
-# ----------------------------------------------------------------------------- trouble, by seed
+# -------------------------------------------------------------------------------- seeded faults
 
 
 class Trouble:

@@ -73,7 +73,7 @@ async def test_member_removed_while_down_learns_of_it_at_its_next_start(
         assert "raft-removed" not in str(c.rows)
         assert c.member.view().role == "follower"
         assert c.member.view().leader == (successor.name, successor.address)
-        # What was said of it then is forgotten.
+        # What was reported about it then is forgotten.
         for other in made.daemons.values():
             if other is not c:
                 await made.shut(other)
@@ -100,7 +100,7 @@ async def test_refused_member_is_not_reported_as_unreachable(
         )
         assert ("raft-silent", "c") not in a.rows
         await made.shut(c)
-        # That nobody answers for a moment says less.
+        # A brief loss of contact is less informative.
         await trio.sleep(5)
         assert "c lost its state directory" in a.rows["raft-refused", "c"]
         await trio.sleep(15)
@@ -114,6 +114,6 @@ async def test_list_of_removed_members_is_bounded(autojump_clock: Clock, tmp_pat
             a.member._removals.receive(MemberRemovedMessage(f"m{i}", "eve", i, 0.0))
         assert len(a.member.node.removed_members) == 64
         assert "m199" in a.member.node.removed_members
-        # Who leads was not taken out, whatever anybody says.
+        # A leader has not been removed, whatever a peer claims.
         a.member._removals.receive(MemberRemovedMessage("a", "eve", 1, 0.0))
         assert a.member.view().role == "leader"

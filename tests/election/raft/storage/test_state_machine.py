@@ -166,7 +166,7 @@ def test_split_command_takes_effect_with_its_last_part() -> None:
     machine = ReplicatedStateMachine()
     for part in parts[:-1]:
         machine.apply(3, part)
-        # Whoever begins with a snapshot of this moment goes on in the same way.
+        # A member that starts from a snapshot of this moment continues in the same way.
         data = machine.save()()
         machine = ReplicatedStateMachine()
         machine.load(data)
@@ -185,7 +185,7 @@ def test_incomplete_split_command_has_no_effect() -> None:
         with pytest.raises(InvalidValue, match="its earlier parts are missing"):
             machine.apply(5, part)
     assert machine.state == state
-    # A new leader says it from the beginning, whatever was left of the first try.
+    # A new leader sends it from the beginning, whatever was left of the first attempt.
     for part in (*parts[:2], *parts):
         machine.apply(6, part)
     assert machine.state.checkpoint.precedent == newest.precedent
