@@ -82,7 +82,7 @@ def write_commands(scripts: dict[str, str], directory: Path, release: str) -> No
 
 def make(main: Path, kubernetes: Path, pythons: Collection[str], work: Path) -> None:
     project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
-    (version,) = re.findall('"(.*)"', Path("dnslb/__init__.py").read_text())
+    (version,) = re.findall('__version__ = "(.*)"', Path("dnslb/__init__.py").read_text())
     site = main / "lib/python3/site-packages"
     route53 = Path(os.path.normpath(site / ROUTE53))
     needed: dict[Path, list[str]] = {site: [], kubernetes: []}
