@@ -92,7 +92,7 @@ def later_release(package: Path, version: str) -> Path:
     tree = package.parent / version
     subprocess.run(["dpkg-deb", "--raw-extract", package, tree], check=True)
     site = tree / FILES / "lib/python3/site-packages/dnslb"
-    old = re.findall(r'"(.*)"', (site / "__init__.py").read_text())[0]
+    old = re.findall(r'__version__ = "(.*)"', (site / "__init__.py").read_text())[0]
     changed = [tree / "DEBIAN/control", site / "__init__.py", *(tree / FILES / "bin").glob("*ctl")]
     changed.append(tree / FILES / "bin/dnslb")
     for path in changed:
