@@ -21,7 +21,7 @@ class ConfigWarning(NamedTuple):
     kind: Kind
     """The kind of the alert in the status."""
     sentence: str
-    mend: str
+    next_step: str
     """What to configure instead."""
 
 

@@ -226,7 +226,7 @@ class ReadOnlyProviderCheck:
         rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes)
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
         if slow := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
-            sentence = f"{slow.sentence.removeprefix(f'{name} ')}; {slow.mend}"
+            sentence = f"{slow.sentence.removeprefix(f'{name} ')}; {slow.next_step}"
             self._report_finding(ProviderFinding("info", name, sentence))
 
     def _report_clock_skew(self, skew_s: float) -> None:

@@ -29,10 +29,10 @@ def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
     if alert.kind != OUTAGE or alert.facts is None:
         return alert
     known = (status.loadbalancers.get(name) for name in alert.facts.names)
-    views = [view for view in known if view is not None and view.deaths]
+    views = [view for view in known if view is not None and view.down_addresses]
     if not views:
         return alert
-    shared = set.intersection(*({death.address for death in view.deaths} for view in views))
+    shared = set.intersection(*({one.address for one in view.down_addresses} for view in views))
     if (address := alert.subject.partition(" ")[0]) not in shared:
         address = shared.pop() if len(shared) == 1 else ""
     down = [view.name for view in views if view.state == "down" and alert.severity == "critical"]

@@ -46,8 +46,8 @@ class AlertSubjects:
         view = status.loadbalancers.get(first_word)
         if view is None or (first_word in status.zones and scope != "name"):
             return "", ()
-        deaths = view.deaths if _reports_failed_addresses(alert) else ()
-        return view.name, (death.address for death in deaths)
+        down = view.down_addresses if _reports_failed_addresses(alert) else ()
+        return view.name, (one.address for one in down)
 
     def _of_outage(self, subject: str, first_address: str) -> tuple[str, Iterable[str]]:
         """Return the load balancer (if only one is affected) and the address of an outage alert.
@@ -59,7 +59,7 @@ class AlertSubjects:
         names = {row.subject for row in effects if _reports_failed_addresses(row)}
         is_one = len(names) == 1 and names <= self._status.loadbalancers.keys()
         views = (self._status.loadbalancers.get(name) for name in names)
-        down = {death.address for view in views if view is not None for death in view.deaths}
+        down = {one.address for view in views if view is not None for one in view.down_addresses}
         addresses = down if down and first_address not in down else {first_address}
         return (names.pop() if is_one else ""), addresses
 

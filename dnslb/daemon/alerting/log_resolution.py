@@ -110,6 +110,6 @@ def why_still_true(alert: StatusAlert, about: Mapping[str, str], status: Status)
     # A follower's outage alert gives way to the leader's, which may have another subject.
     addresses = about.get("address", "").split(",")
     for view in _views_of(alert, about, status) if alert.kind == OUTAGE else ():
-        if any(death.address in addresses for death in view.deaths):
+        if any(one.address in addresses for one in view.down_addresses):
             return "the failure is now reported in another alert"
     return None

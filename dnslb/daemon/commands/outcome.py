@@ -249,7 +249,7 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
 def has_unconfirmed_write(status: Status, view: LoadBalancerView) -> bool:
     """Return whether a write with an unknown outcome may still change this name's records."""
     zone = status.zones.get(view.zone or "")
-    return zone is not None and view.name in zone.unsure
+    return zone is not None and view.name in zone.unconfirmed_names
 
 
 def why_stopped(status: Status, view: LoadBalancerView) -> str | None:

@@ -58,7 +58,7 @@ class StatusPublishedRecords:
     def withdrawn_as_down(self) -> dict[str, set[str]]:
         found: dict[str, set[str]] = {}
         for view in self._status.value.loadbalancers.values() if self._leads() else ():
-            left = {death.address for death in view.deaths}.difference(view.published or ())
+            left = {one.address for one in view.down_addresses}.difference(view.published or ())
             if left:
                 found[plain_name(view.name)] = left
         return found

@@ -126,7 +126,7 @@ class BalancerPresenter:
             sources=tuple([source.place for source in lb.sources]),
             dead=sum([one.endpoints for one in down]),
             sites=_count_by_site(lb.sites, candidates) if lb.sites else {},
-            deaths=tuple(down),
+            down_addresses=tuple(down),
             down_since=health.down_since() if DOWN in health.states else {},
             failure=_describe_failure(health, down[0].address, votes) if down else "",
             overridden_up=_overridden_up(balancer) if result.overall == "down" else (),

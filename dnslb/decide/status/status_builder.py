@@ -386,7 +386,7 @@ def _restarting_agents(
     An agent that was disconnected or disregarded lost its vote before its last report expired. It
     gets no grace period, which would lower the severity of alerts that are already firing.
     """
-    silent_mono = {
+    expired_mono = {
         agent.name: agent.seen_mono + settings.report_max_age_s
         for agent in agents
         if not agent.fresh and agent.seen_mono is not None
@@ -394,7 +394,7 @@ def _restarting_agents(
     }
     return {
         name: at + _AGENT_RESTART_GRACE_S
-        for name, at in silent_mono.items()
+        for name, at in expired_mono.items()
         if at <= now.mono < at + _AGENT_RESTART_GRACE_S
     }
 

@@ -70,7 +70,7 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         answered=dict(zone.answered),
         is_answered=zone.is_answered,
         silent=zone.silent,
-        unsure=frozenset(key.name for key in (*zone.keys_in_flight(), *zone.unanswered)),
+        unconfirmed_names=frozenset(key.name for key in (*zone.keys_in_flight(), *zone.unanswered)),
         proxied=zone.behind_proxy,
         blockers=zone.all_blockers(settings),
     )

@@ -249,7 +249,7 @@ class LoadBalancerView:
     sites: Mapping[str, SiteCounts] = field(default_factory=dict)
     sources: tuple[str, ...] = ()
     """The load balancer's discovery sources."""
-    deaths: tuple[DownAddress, ...] = ()
+    down_addresses: tuple[DownAddress, ...] = ()
     """The addresses that are down according to the agents' votes, regardless of overrides."""
     down_since: Mapping[str, float] = field(default_factory=dict)
     """The wall-clock time at which each address that is voted down went down, regardless of
@@ -267,7 +267,7 @@ class LoadBalancerView:
     """Whether health is unknown only because new addresses await their first checks or up-after."""
 
     failure: str = ""
-    """The first of ``deaths``, with the reason why its check fails."""
+    """The first of ``down_addresses``, with the reason why its check fails."""
     overridden_up: tuple[tuple[str, Override], ...] = ()
     """If the name is down, the addresses that pass their checks, but are drained or forced down."""
     flapping: tuple[tuple[str, int], ...] = ()
@@ -346,7 +346,7 @@ class ZoneView:
     """For RRsets where a name server returns other records, the addresses that clients receive."""
     silent: bool = False
     """Whether no name server gives a usable response."""
-    unsure: frozenset[str] = frozenset()
+    unconfirmed_names: frozenset[str] = frozenset()
     """The names with a write whose outcome is unknown, so that their records may still change."""
     proxied: frozenset[str] = frozenset()
     """The names behind the DNS service's proxy, whose records no DNS query can verify."""

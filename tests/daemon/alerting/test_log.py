@@ -103,7 +103,7 @@ def test_resolved_line_has_the_title_and_subject_instead_of_the_text() -> None:
 
 def failing(name: str, state: LoadBalancerState, *addresses: str) -> LoadBalancerView:
     deaths = tuple(DownAddress(address, "", 1, 0.0, False) for address in addresses)
-    return lb(name, state=state, deaths=deaths)
+    return lb(name, state=state, down_addresses=deaths)
 
 
 @pytest.mark.parametrize(

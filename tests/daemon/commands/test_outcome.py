@@ -138,7 +138,7 @@ def test_held_return_of_another_address_does_not_settle_drain() -> None:
 
 def test_unconfirmed_write_keeps_command_unsettled() -> None:
     www = lb("www.example.org", ep(f"tcp://{A}:80"))
-    unsure = replace(ANSWERED, unsure=frozenset({www.name}))
+    unsure = replace(ANSWERED, unconfirmed_names=frozenset({www.name}))
     clear, answer = (
         Command("clear", (A,), "kim"),
         RespondToCommand(1, True, "done", (www.name,), (A,)),

@@ -94,7 +94,7 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
 
     back = replace(SEEN, before=(B,), after=(A, B))
     assert since(endpoint(), back) == WALL - 10
-    unsure = {"example.org": replace(ANSWERED, unsure=frozenset({WWW}))}
+    unsure = {"example.org": replace(ANSWERED, unconfirmed_names=frozenset({WWW}))}
     assert since(endpoint(), back, zones=unsure) is None, "its withdrawal may be under way"
     assert since(endpoint(counts_as="dead")) is None, "published, since all are dead"
     assert since(endpoint(published=False), back, desired=(A, B)) is None

@@ -43,7 +43,7 @@ def test_database_primary_is_the_standby_for_its_replicas() -> None:
     world.wait(5)
     assert world.dns(DB) == (B, C)
     view = world.status.loadbalancers[DB]
-    assert (view.state, view.deaths, view.down_since) == ("healthy", (), {})
+    assert (view.state, view.down_addresses, view.down_since) == ("healthy", (), {})
     assert not [row for row in world.status.attention if row.severity != "info"]
     texts = {one.endpoint.label: one.reason for one in view.endpoints if one.published}
     assert texts[f"http://{HOSTS[B]['primary']}:8008/primary"].endswith(
@@ -115,7 +115,7 @@ def test_enough_1_reports_healthy_while_one_address_is_up() -> None:
     world.wait(5)
     assert world.dns(DB) == (A,)
     view = world.status.loadbalancers[DB]
-    assert (view.state, view.deaths, view.dead) == ("healthy", (), 0)
+    assert (view.state, view.down_addresses, view.dead) == ("healthy", (), 0)
     assert not world.status.attention
 
     world.vote_all("down")

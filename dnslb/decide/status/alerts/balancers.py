@@ -32,14 +32,14 @@ def _configuration_alerts(
 ) -> Iterator[StatusAlert]:
     """Yield the alerts about settings that weaken failover, including a long TTL."""
     for one in find_config_warnings(lb, view.desired, settings.by_name):
-        yield StatusAlert.new("warning", one.kind, view.name, one.sentence, one.mend)
+        yield StatusAlert.new("warning", one.kind, view.name, one.sentence, one.next_step)
     ttl_min = settings.provider_of(view.name).capabilities.ttl_min
     ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
     # An external edit that dnslb is about to revert neither raises nor resolves this alert.
     is_reverted = lb.policy.keeps_ttl and settings.drift == "restore"
     ttl = (view.owned_ttl if is_reverted else None) or view.ttl
     if view.published and (slow := long_ttl(view.name, lb.policy, ttl, ttl_min)):
-        yield StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend)
+        yield StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.next_step)
 
 
 def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:

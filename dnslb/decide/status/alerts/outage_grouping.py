@@ -114,7 +114,7 @@ class OutageGrouper:
     def _regroup(self, name: str, view: LoadBalancerView | None) -> None:
         """Assign a load balancer's failed addresses to outages, each with its DNS status."""
         self.revision += 1
-        down = () if view is None else view.deaths
+        down = () if view is None else view.down_addresses
         zone = "" if view is None else view.zone or ""
         served = self._served.get(zone, {}).get(name, ())
         unconfirmed = self._unconfirmed.get(zone, {}).get(name, ())
@@ -300,7 +300,11 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
         return ()
     counts = (view.living, view.total, view.state)
     dns = (view.published, view.desired, view.rule, view.unserved, view.families_lost)
-    return (view.deaths, *counts, view.deaths and (*dns, view.failure, view.overridden_up))
+    return (
+        view.down_addresses,
+        *counts,
+        view.down_addresses and (*dns, view.failure, view.overridden_up),
+    )
 
 
 def _dns_status(
