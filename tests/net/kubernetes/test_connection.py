@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from dnslb.election.kubernetes.api_codec import ObjectKind
+from dnslb.election.kubernetes.api_codec import ApiRequest, ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.errors import (
     ConfigError,
@@ -262,7 +262,7 @@ async def test_abandoned_or_expired_request_is_not_sent(tmp_path: Path, is_aband
         cancellable = CancellableCall(boot_s() + (60 if is_abandoned else -0.001))
         if is_abandoned:
             cancellable.abandon()
-        call = world.client()._describe_request("get", ObjectKind.LEASE, NAME)
+        call = ApiRequest("get", ObjectKind.LEASE, world.client().namespace, NAME)
         with pytest.raises(KubernetesTemporary, match="timed out before it was sent") as caught:
             await trio.to_thread.run_sync(connection.request, call, None, cancellable)
         assert not isinstance(caught.value, KubernetesOutcomeUnknown)

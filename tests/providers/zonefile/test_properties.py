@@ -89,7 +89,7 @@ def check_step(text: str, wanted: dict[RRsetKey, RRset | None]) -> str:
     revised = revise_or_refusal(zone, plan)
     if isinstance(revised, str):
         # Only if an unmanaged line would lose its name or TTL; the error names that line.
-        assert re.search(r"line \d+: this (\w+ )?record takes its (name|TTL)", revised)
+        assert re.search(r"line \d+: this (\w+ )?record inherits its (name|TTL)", revised)
         event("refused")
         return text
     event("written")
