@@ -303,10 +303,10 @@ def test_image_builds_and_stays_minimal(buildah: Buildah) -> None:
     container = buildah("from", "--pull-never", "localhost/dnslb")
     root = Path(buildah("mount", container))
     buildah("run", container, "--", "dnslb", "check", "-election", "singleton")
-    # botocore can still call the services that issue credentials, such as STS for IRSA.
+    # botocore still knows Route 53, and the services that issue credentials, such as STS for IRSA.
     clients = (
         "import botocore.session\n"
-        "for service in ('sso', 'sso-oidc', 'sts'):\n"
+        "for service in ('route53', 'sso', 'sso-oidc', 'sts'):\n"
         "    botocore.session.Session().create_client(service, 'us-east-1', "
         "aws_access_key_id='fake', aws_secret_access_key='fake')"
     )

@@ -29,8 +29,11 @@ ROUTE53 = "../route53"
 
 It comes last, so that an octoDNS provider gets the complete botocore that was installed with it.
 """
-AWS_SERVICES = ("signin", "sso", "sso-oidc", "sts")
-"""The services that botocore calls to get credentials. dnslb needs no other API description."""
+AWS_SERVICES = ("route53", "signin", "sso", "sso-oidc", "sts")
+"""Route 53, whose endpoint rules give the signing region, and the services that issue credentials.
+
+dnslb needs no other API description.
+"""
 ONLY_KUBERNETES = ("kubernetes", "urllib3")
 _THIS = f"{sys.version_info.major}.{sys.version_info.minor}"
 
