@@ -121,7 +121,7 @@ def released_name_alerts(
             "DNS without failover"
         )
         step = (
-            "if that is a mistake, restore the name and run dnslbctl reload; otherwise run "
+            "if that is unintended, restore the name and run dnslbctl reload; otherwise run "
             f"dnslbctl release {name} to give up ownership and keep the records; if no other "
             "dnslb manages them, you can add --delete to remove them"
         )
