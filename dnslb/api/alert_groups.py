@@ -22,7 +22,7 @@ _REPEATED = ("name", "change", "override", "zone")
 
 
 def grouped(rows: Iterable[messages.Attention]) -> list[messages.Attention]:
-    """Replace each group of alike alerts by one that takes the place and key of its first."""
+    """Replace each group of similar alerts by one that takes the place and key of its first."""
     rows = list(rows)
     kinds: dict[tuple[str, str], dict[str, list[messages.Attention]]] = {}
     for row in rows:

@@ -33,7 +33,7 @@ class About(TypedDict, total=False):
 
 
 class AlertGroup(TypedDict, total=False):
-    """What a front end needs to show alike alerts as one; see `dnslb.api.alert_groups`."""
+    """The fields a front end uses to group similar alerts; see `dnslb.api.alert_groups`."""
 
     cause: str
     """An opaque value that alerts of one kind share if they have the same cause."""
@@ -51,7 +51,7 @@ class Impact(TypedDict):
 
 
 class Flapping(TypedDict):
-    """How many addresses have failed again soon after recovering, and the worst of them."""
+    """The number of addresses that failed again soon after recovering, and the worst of them."""
 
     addresses: int
     name: str

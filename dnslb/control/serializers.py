@@ -493,7 +493,7 @@ class VoteLookup:
 
     @cached_property
     def _letters(self) -> list[str]:
-        """For each agent, a string with one letter per monitor that shows the agent's vote.
+        """The votes of each agent, as a string with one letter per monitor.
 
         The string is empty if the agent's report is based on a different list of monitors.
         """

@@ -34,7 +34,7 @@ def sum_ranges(*parts: DurationRange) -> DurationRange:
 
 
 class DetectionTime(NamedTuple):
-    """How long the agents take to detect a failure."""
+    """The time that the agents take to detect a failure."""
 
     ended: DurationRange
     """Detection time when the server process exits."""

@@ -16,7 +16,7 @@ _TEXT = re.compile(r"([0-9]{1,18})_([0-9A-Za-z.-]{1,100})_(-?[0-9]{1,18})")
 
 
 class Stamp(NamedTuple):
-    """When a command was issued. It may be later than the true time, but never earlier."""
+    """The time at which a command was issued; it may be later than the true time, never earlier."""
 
     revision: int
     """The number of commands that had been stored when the stamp was made."""

@@ -336,7 +336,7 @@ class ReloadingContext:
 
     @property
     def problem(self) -> TlsError | None:
-        """Why the latest files are not in use, or None if they are."""
+        """The error that prevents use of the latest files, or None if they are in use."""
         return self._timeout_error or self._load_error
 
     @property

@@ -89,7 +89,7 @@ _POLL_BACKOFF = Backoff(first_s=0.02, max_s=2.0, factor=1.5, jitter=0.2)
 
 
 class Mismatch(NamedTuple):
-    """What a name server returned instead of the expected records."""
+    """The reason that a name server is not confirmed to serve the expected records."""
 
     sentence: str
     answer: Answer | None = None

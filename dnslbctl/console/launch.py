@@ -47,7 +47,7 @@ def _exit_on_hangup() -> None:
     """Start a thread that exits the process when the terminal hangs up.
 
     After a dropped SSH connection Textual would never exit: its reader spins, and its writer waits
-    for a dead thread.
+    for a thread that has exited.
     """
     poll = select.poll()
     # poll always reports a hang-up, even with an empty event mask

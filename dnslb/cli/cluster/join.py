@@ -52,7 +52,7 @@ AGENT_FILES = {"ca": "ca.crt", "crt": "agent.crt", "key": "agent.key"}
 
 
 class InstallTarget(NamedTuple):
-    """Where a host file is installed, and which service runs dnslb."""
+    """The directories that a host file is installed into, and the service that runs dnslb."""
 
     etc: Path
     state: Path

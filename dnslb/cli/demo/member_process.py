@@ -1,4 +1,4 @@
-"""The process of one demo member: a daemon that dies with the demo, however the demo exits."""
+"""The process of one demo member: a daemon that is killed when the demo exits for any reason."""
 
 from __future__ import annotations
 

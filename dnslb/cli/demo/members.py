@@ -73,8 +73,9 @@ class DemoMember:
     def start(
         self, *flags: str, by: ForkContext | SpawnContext = SPAWN, after: Path | None = None
     ) -> None:
-        """Start the daemon's process. Never call this in a thread: the process dies with that
-        thread.
+        """Start the daemon's process.
+
+        Never call this in a worker thread: the kernel kills the process when that thread exits.
 
         `FORK` inherits the imported `PRELOADED_MODULES`, but is only safe before trio runs.
         ``after`` delays startup until that file exists, so that the first member has the CPU to

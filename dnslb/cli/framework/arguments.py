@@ -41,9 +41,7 @@ class Arguments:
         return self._values[option]
 
     def reject_unknown_flags(self) -> None:
-        """Raise `ConfigProblems` for the unknown flags that `parse_arguments` was told not to
-        report.
-        """
+        """Raise `ConfigProblems` for the unknown flags that `parse_arguments` left unreported."""
         if self._unknown:
             raise ConfigProblems(self._unknown)
 

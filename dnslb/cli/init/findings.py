@@ -1,7 +1,7 @@
 """What ``dnslb init`` reports about each name: what is checked, then warnings and notes.
 
-From outside, a proxy's response usually cannot be told from the application's. So every check gets
-the warning `UNCONFIRMED`, unless there is positive evidence that an application answers it.
+From outside, a proxy's response is usually indistinguishable from the application's. So every check
+gets the warning `UNCONFIRMED`, unless there is positive evidence that an application answers it.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ PLACEHOLDER_FLAGS = ("-election=singleton", "-owner-id=init")
 
 
 class ProviderNameLookup(NamedTuple):
-    """What the provider returned for one name."""
+    """The result of looking up one name at the provider."""
 
     zone: str
     standing: ExistingRecords

@@ -40,7 +40,7 @@ _BY_SCRIPT = (
 
 @dataclass(frozen=True, slots=True)
 class ZoneLocation:
-    """Where a zone is hosted, and the provider settings for updating it."""
+    """The DNS host of a zone, and the provider settings for updating the zone."""
 
     zone: str
     """The zone's name; "" until it has been read from the provider."""

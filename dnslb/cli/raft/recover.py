@@ -156,7 +156,7 @@ def _verify_recovered_store(config: Config, cluster_id: str) -> RaftConfiguratio
     return found
 
 
-# --------------------------------------------------------------------------- who is dead
+# --------------------------------------------------------------------------- lost members
 
 
 def _validate_dead_ids(remains: LostCluster, dead: Collection[str]) -> None:

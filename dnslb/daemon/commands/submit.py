@@ -196,7 +196,7 @@ class DaemonOperations:
         return CommandReply(True, (answer.sentence, *detail, *seen), waited=True)
 
     async def _wait_checked(self, answer: RespondToCommand) -> None:
-        """After a clear, wait until the affected endpoints are healthy or have been checked again.
+        """Wait until the endpoints affected by a clear are healthy or have been checked again.
 
         The other members check them as soon as they learn that the override has ended.
         """

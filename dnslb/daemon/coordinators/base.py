@@ -112,9 +112,7 @@ class Coordinator:
 
     @property
     def member_alerts(self) -> Alerts:
-        """Where to raise alerts about this instance so that, if possible, the other members show
-        them too.
-        """
+        """The registry for alerts about this instance; other members also show them if possible."""
         return self._daemon.alerts
 
     @property

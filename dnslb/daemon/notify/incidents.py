@@ -79,7 +79,7 @@ def problems_in(status: Status) -> dict[Key, StatusAlert]:
 
 
 class Headline(NamedTuple):
-    """How log lines and resolved notifications refer to an incident."""
+    """The short description of an incident in log lines and resolved notifications."""
 
     label: str
     """The title and subject of its most severe alert."""

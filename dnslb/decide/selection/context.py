@@ -14,7 +14,7 @@ from dnslb.model.operator_commands import OperatorState
 
 @dataclass(slots=True)
 class EvaluationContext:
-    """What an evaluation reads, and when its result may change without a new event."""
+    """The inputs of an evaluation, and the time at which its result may change without an event."""
 
     votes: VoteCount
     operator: OperatorState

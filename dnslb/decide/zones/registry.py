@@ -88,7 +88,7 @@ starts.
 
 
 class Unserved(NamedTuple):
-    """Why DNS does not serve the records that dnslb publishes at a name."""
+    """The reason that DNS does not serve the records that dnslb publishes at a name."""
 
     cause: Literal[
         "lookup", "no-zone", "deleted", "moved", "hidden", "addresses", "no-cname", "alias", "cname"

@@ -33,7 +33,7 @@ class ChangeComparison(NamedTuple):
 
     @property
     def later_s(self) -> float | None:
-        """How much later the simulation made the change, or None unless both sides made it."""
+        """The delay of the simulated change after the real one; None unless both were made."""
         if self.real_wall is None or self.retold_wall is None:
             return None
         return self.retold_wall - self.real_wall

@@ -50,9 +50,7 @@ class SimulatedOutage:
 
     @property
     def decided_s(self) -> list[float]:
-        """For each simulated DNS change, the seconds from the detection of the outage until the
-        change was decided.
-        """
+        """The seconds from the detection of the outage to the decision on each simulated change."""
         return [one.wall - self.began_wall for one in self.changes]
 
 

@@ -69,7 +69,10 @@ CAUSE_TEXTS: Mapping[Cause, str] = {
 
 
 class Reason(NamedTuple):
-    """Why a health check failed, warned or was inconclusive. ``str()`` gives the display text."""
+    """The reason that a health check failed, warned or was inconclusive.
+
+    ``str()`` returns the display text.
+    """
 
     kind: ReasonKind
     detail: str = ""

@@ -40,7 +40,10 @@ class Caveat:
 
 
 class ConditionResult(NamedTuple):
-    """How a DNS service treats a write that depends on a record, such as the ownership marker."""
+    """The result of testing a DNS service's support for conditional writes.
+
+    A conditional write depends on a record, such as the ownership marker.
+    """
 
     verdict: Literal["holds", "unsupported", "ignored"]
     """``holds``: only an outdated write is refused. ``unsupported``: a valid one is refused too."""

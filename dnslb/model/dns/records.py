@@ -272,7 +272,7 @@ class Rollback:
 
 @dataclass(frozen=True, slots=True)
 class OldTtl:
-    """How long resolvers may cache responses from before dnslb lowered an RRset's TTL."""
+    """The previous TTL of an RRset, which resolvers may still apply after dnslb has lowered it."""
 
     served_ttl: int = 0
     """The old TTL while a name server may still serve it; otherwise 0."""

@@ -164,7 +164,7 @@ class Settings:
 
     @cached_property
     def indexes(self) -> tuple[tuple[int, ...], ...]:
-        """For each load balancer, the indexes of its endpoints' monitors in `monitors`."""
+        """The indexes in `monitors` of the endpoints' monitors, grouped by load balancer."""
         slots = iter(self.monitors.slots)
         return tuple([tuple(islice(slots, len(lb.endpoints))) for lb in self.loadbalancers])
 
@@ -231,7 +231,7 @@ class Settings:
 
     @cached_property
     def _holders(self) -> dict[str, ProviderSettings]:
-        """For each zone, the provider whose names have no ``@provider`` suffix."""
+        """A map from each zone to the provider whose names have no ``@provider`` suffix."""
         holders = {}
         for zone in {*self._providers_by_zone, *self.naming}:
             keepers = of_closest_zone(zone, self._providers_by_zone) or []

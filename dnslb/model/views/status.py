@@ -47,7 +47,7 @@ ChangeState = Literal["pending", "held", "applying", "applied", "published", "fa
 
 
 class AlertFacts(NamedTuple):
-    """What programs need to know about an alert beyond its kind and subject."""
+    """The machine-readable details of an alert, beyond its kind and subject."""
 
     held: tuple[str, ...] = ()
     """The held change ids that the alert's advice passes to ``dnslbctl approve``."""
@@ -408,7 +408,10 @@ class ChangeView:
 
     @property
     def cached_until_wall(self) -> float | None:
-        """When the previous records expire from resolver caches; None if none were replaced yet."""
+        """The time at which the previous records expire from resolver caches.
+
+        It is None if no records have been replaced yet, or if the name is proxied.
+        """
         if self.proxied:
             return None  # Resolvers see only the proxy's addresses.
         is_replaced = self.applied_wall is not None and self.before

@@ -87,5 +87,5 @@ class Report:
 
     @property
     def seen_mono(self) -> float:
-        """When the agent produced this report, on the local monotonic clock."""
+        """The time at which the agent produced this report, on the local monotonic clock."""
         return self.arrived_mono - self.age_s

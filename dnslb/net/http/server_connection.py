@@ -67,7 +67,7 @@ class HttpLimits:
 
 
 class RejectionReason(StrEnum):
-    """Why a client was rejected or its request was cut short. The values are metric labels."""
+    """The reason for rejecting a client or aborting its request. The values are metric labels."""
 
     CONNECTIONS = "connections"
     PEER_CONNECTIONS = "peer_connections"

@@ -1,4 +1,4 @@
-"""File access with timeouts, for paths that may hang, such as a dead NFS mount or an unopened pipe.
+"""File access with timeouts, for paths that may block, such as a hung NFS mount or unopened pipe.
 
 A hung system call cannot be cancelled, so each one runs in its own thread, which can be abandoned.
 """

@@ -344,7 +344,7 @@ class Rfc2136Provider:
 
     @property
     def clock_skew_s(self) -> float | None:
-        """How far the server's clock was ahead of ours at its last signed response."""
+        """The offset of the server's clock at its last signed response; positive if ahead."""
         return self._link.clock_skew_s
 
     async def aclose(self) -> None:

@@ -214,7 +214,7 @@ class SoaPoller:
         ``answer``.
 
         The next read of the zone can use them instead of querying the server, if it comes soon and
-        nobody else has changed the zone.
+        no other writer has changed the zone.
         """
         look.watched.observed = _CachedRecords(observed, self._clock.now().mono)
         self._record_response(look, answer)

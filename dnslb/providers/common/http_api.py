@@ -132,7 +132,7 @@ class RequestSigner(Protocol):
 
 
 class Diagnosis(NamedTuple):
-    """What the body of an error response adds to its HTTP status."""
+    """The details that the body of an error response adds to its HTTP status."""
 
     kind: Literal["throttled", "denied", "conflict"] | None = None
     """The cause, if the status alone does not show it.

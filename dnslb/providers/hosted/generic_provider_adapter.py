@@ -37,7 +37,7 @@ def text_records(contents: ZoneContents, name: str) -> tuple[ServiceRecord, ...]
 
 
 class HostedZone:
-    """What dnslb knows about one zone at a hosted service, shared by all sessions."""
+    """The known state of one zone at a hosted service, shared by all sessions."""
 
     def __init__(self, api: HostedApi, zone: str, unconditional: Watchable[frozenset[str]]) -> None:
         self.reader = HostedReader(api, zone)

@@ -28,7 +28,7 @@ class _NameRecords:
 
 @dataclass(slots=True)
 class _Fetched:
-    """What the calls of one read have returned so far."""
+    """The results that the API calls of one read have returned so far."""
 
     names: dict[str, _NameRecords] = field(default_factory=dict)
     """The names that were read completely, including those without records."""

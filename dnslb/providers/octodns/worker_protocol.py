@@ -44,7 +44,7 @@ Attributes = Mapping[str, Any]
 class RecordMetadata(msgspec.Struct, frozen=True):
     """The extra data that a service stores with the records of one name, and deletes with them.
 
-    A worker lives for only one read or write, so the daemon keeps this data to restore it when a
+    A worker exits after one read or write, so the daemon keeps this data to restore it when a
     withdrawn address recovers.
     """
 

@@ -286,17 +286,17 @@ class Probe:
 
     @property
     def unanswered_since(self) -> float:
-        """When the check in flight started; `NEVER` if there is none."""
+        """The start time of the check in flight; `NEVER` if there is none."""
         return NEVER if self.deadline_at == NEVER else self.began_at
 
     @property
     def delayed_s(self) -> float:
-        """How long the check in flight has waited for this process rather than for the server."""
+        """The time that the check in flight has waited for this process, not for the server."""
         return 0.0 if self.flight is None else self.flight.delayed_s
 
     @property
     def gives_up_at(self) -> float:
-        """When the check in flight times out.
+        """The time at which the check in flight times out.
 
         A healthy server that has accepted the connection gets extra time, in case it is reloading
         (see `RELOADS`), and so does any server whose greeting may be delayed.
@@ -310,7 +310,7 @@ class Probe:
 
     @property
     def next_at(self) -> float:
-        """When the next check is due, provided that none is in flight then."""
+        """The time at which the next check is due, provided that none is in flight then."""
         return min(self.cadence.next_at, self._extra_check_at)
 
     def bring_forward(self, at: float) -> None:

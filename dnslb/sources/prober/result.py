@@ -34,7 +34,7 @@ class CheckResult(NamedTuple):
 
 
 class Progress:
-    """What a running check has seen so far."""
+    """The partial result of a running check."""
 
     failure: CheckResult | None = None
     """The result to report in place of a timeout, if the server has sent a wrong response."""

@@ -70,7 +70,7 @@ PROGRAMS = (
 
 @dataclass(slots=True)
 class LocalNameServers:
-    """What was discovered about the name servers on this machine."""
+    """The zones and databases of the name servers discovered on this machine."""
 
     zones: list[LocalZone] = field(default_factory=list)
     databases: list[PowerDnsSettings] = field(default_factory=list)

@@ -116,7 +116,7 @@ class SourceWatch:
 
     @property
     def problem(self) -> SourceProblem | None:
-        """Why `listing` is empty or may be outdated; None if it is usable or still awaited."""
+        """The reason that `listing` is empty or may be stale; None if it is usable or pending."""
         if self._failure is None and self._objects is not None and not self.listing.rows:
             return advice.listing_problem(
                 self.source.place, self.effective, self.listing, len(self._objects)
