@@ -106,16 +106,17 @@ class Cluster:
 
 
 async def deaths(answer: CheckResult | None, luck: random.Random) -> list[float]:
-    """Fail endpoints in quick succession, and return each one's time until two of three agents
-    agree.
+    """Fail one endpoint after another, and return each one's time until two of three agents agree.
+
+    The pauses span a whole check interval, so that a failure's time is independent of the checks.
     """
     taken = []
-    monitors = MonitorList(tuple(tcp(n) for n in range(1, 41)))
+    monitors = MonitorList(tuple(tcp(n) for n in range(1, 100)))
     async with trio.open_nursery() as nursery:
         cluster = Cluster(monitors, luck)
         await nursery.start(cluster.run)
         for monitor in monitors.monitors:
-            await trio.sleep(luck.uniform(0.0, 0.3))
+            await trio.sleep(luck.uniform(0.0, 1.0))
             died_at = trio.current_time()
             for scene in cluster.scenes:
                 scene.answers[monitor] = answer

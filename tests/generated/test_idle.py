@@ -24,7 +24,7 @@ def rates_per_second(members: int) -> list[dict[str, float]]:
 
 def test_idle_instance_wakes_up_rarely() -> None:
     (instance,) = rates_per_second(1)
-    assert 2 < instance["wake_ups"] < 14.5
+    assert 2 < instance["wake_ups"] < 12.5
     assert instance["task_steps"] < 32
     # Neither the watchdog nor any other stage sets a timer while all endpoints are healthy.
     assert instance["controller_deadlines"] == 0
@@ -32,9 +32,9 @@ def test_idle_instance_wakes_up_rarely() -> None:
 
 def test_idle_cluster_wakes_up_little_more_often_than_its_heartbeat() -> None:
     leader, *followers = rates_per_second(3)
-    assert 10 < leader["wake_ups"] < 20.8
+    assert 10 < leader["wake_ups"] < 18.8
     assert leader["task_steps"] < 125
     for follower in followers:
-        assert 10 < follower["wake_ups"] < 17.2
+        assert 10 < follower["wake_ups"] < 15
         assert follower["task_steps"] < 65
     assert [member["controller_deadlines"] for member in (leader, *followers)] == [0, 0, 0]

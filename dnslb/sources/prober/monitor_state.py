@@ -25,13 +25,13 @@ def phase(index: int) -> float:
     return index * _GOLDEN_RATIO % 1.0
 
 
-def coalesced_phase(turn: float, interval_s: float) -> float:
-    """Round the phase ``turn`` down to a multiple of `GATHERED_S`, so that checks start together.
+def coalesced_phase(turn: float, interval_s: float, step_s: float) -> float:
+    """Round the phase ``turn`` down to a multiple of ``step_s``, so that checks start together.
 
     One millisecond is added, so that rounding errors cannot move it to the previous grid point.
     """
     at_s = turn * interval_s
-    return (at_s - at_s % GATHERED_S + 0.001) / interval_s
+    return (at_s - at_s % step_s + 0.001) / interval_s
 
 
 class Cadence:
@@ -142,6 +142,11 @@ A wake-up of the event loop costs more than a check.
 GATHERED_S = 0.25
 """With few monitors, check start times are rounded to this longer step instead of `GRID_S`, because
 waking up the event loop then accounts for most of dnslb's CPU use.
+"""
+GATHERED_ALONE_S = 0.5
+"""Replaces `GATHERED_S` for a plain tcp or http check that is the only one of its address and port.
+
+A larger batch of such checks neither burdens a server nor has to queue for the CPU.
 """
 APART_S = 0.05
 """Failed checks that start within this many seconds of each other count as one failure, so that a

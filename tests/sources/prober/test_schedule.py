@@ -172,14 +172,28 @@ def moments_of(world: World, after: float) -> Counter[float]:
 
 
 @pytest.mark.parametrize("share", [None, 0.0, 1 / 2, 1 / 3, 2 / 3, 3 / 5])
-def test_few_endpoints_wake_the_event_loop_four_times_a_second(share: float | None) -> None:
+def test_few_endpoints_wake_the_event_loop_twice_a_second(share: float | None) -> None:
     monitors = [tcp(n) for n in range(1, 67)]
     world = World(monitor_list(*monitors), good, at=0.03)
     if share is not None:
         world.schedule.stagger(share, 0.0, world.now)
     moments = moments_of(world, 10.015)
+    assert len(moments) == 2
+    assert max(moments.values()) < 36
+
+
+@pytest.mark.parametrize(
+    "monitors",
+    [
+        [Monitor("http", f"192.0.2.{n // 2 + 1}", 80, f"/{n}") for n in range(28)],
+        [Monitor("https", f"192.0.2.{n + 1}", 443) for n in range(28)],
+    ],
+    ids=["two for each server", "https"],
+)
+def test_few_other_checks_start_four_times_a_second(monitors: list[Monitor]) -> None:
+    moments = moments_of(World(monitor_list(*monitors), good, at=0.03), 10.015)
     assert len(moments) == 4
-    assert max(moments.values()) < 20
+    assert max(moments.values()) <= 8
 
 
 def test_few_checks_of_one_server_stay_spread() -> None:
