@@ -16,6 +16,7 @@ from typing import Any
 import dns.resolver
 import hypothesis
 import pytest
+import trio
 
 from dnslb.net import tls
 from dnslb.net.dns import resolver as resolver_module
@@ -33,6 +34,15 @@ hypothesis.settings.register_profile("exact", max_examples=50, derandomize=True,
 hypothesis.settings.register_profile("long", max_examples=300, deadline=None, print_blob=True)
 hypothesis.settings.register_profile("soak", max_examples=2000, deadline=None, print_blob=True)
 hypothesis.settings.load_profile("exact")
+
+
+@pytest.fixture(autouse=True)
+def _seeded_task_order() -> None:
+    """Seed the random order in which trio runs tasks that wake up together.
+
+    pytest-trio has already made that order depend on this generator alone.
+    """
+    trio._core._run._r.seed(0)
 
 
 @pytest.fixture(autouse=True)

@@ -34,11 +34,7 @@ def simulate(world, seconds, *, failures_every_s=None, fault_at=FAULT_AT, meanwh
                 world.fail_endpoint()
                 await trio.sleep(failures_every_s or seconds + 1)
 
-    # The members wake up on the same ticks, and their order decides who gets each random failure.
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING", True)
-        patch.setattr("trio._core._run._r", random.Random(0))
-        trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
     return world
 
 
