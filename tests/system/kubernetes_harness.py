@@ -25,6 +25,7 @@ from tests.system.daemons import Process, ctl
 from tests.system.harness import Endpoint
 from tests.system.kube_namespace import Namespace, shipped_rules
 from tests.system.ports import HOST, free_port
+from tests.system.releases import Release
 from tests.system.tcp_relay import TcpRelay
 from tests.system.waiting import leading, wait_for
 
@@ -100,7 +101,9 @@ class Replica:
         self.name = name
         self.socket = directory / f"{name}.sock"
         self.log_file = directory / f"{name}.log"
-        self.process: Process | None = None
+        self.process: Process | subprocess.Popen[bytes] | None = None
+        self.release: Release | None = None
+        """The earlier release that the next process runs, instead of this one."""
 
     @property
     def log(self) -> str:
@@ -156,8 +159,8 @@ class Fleet:
         for name in names:
             replica = self.replicas[name]
             with replica.log_file.open("ab") as log:
-                config = str(self.configure(replica))
-                replica.process = Process("-cfg", config, *flags, stderr=log)
+                start = replica.release.start if replica.release else Process
+                replica.process = start("-cfg", str(self.configure(replica)), *flags, stderr=log)
         for name in names:
             self.wait(partial(self._answers, name))
 

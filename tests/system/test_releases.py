@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -13,6 +14,7 @@ import pytest
 from dnslb import __version__
 from tests.patience import PATIENCE_S, looks
 from tests.system.harness import Stage
+from tests.system.kubernetes_harness import Fleet
 from tests.system.named import StartNamed
 from tests.system.provider_setups import BindGround
 from tests.system.raft_harness import Cluster
@@ -180,7 +182,74 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     assert ground.foreign() == foreign
 
 
-def ctl_of(cluster: Cluster, name: str) -> Ctl:
+@pytest.mark.long
+@pytest.mark.parametrize("release", COMMITS, indirect=True)
+def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
+    make_fleet: Callable[..., Fleet], named: StartNamed, tmp_path: Path, release: Release
+) -> None:
+    ground = BindGround(tmp_path, named, members=("r1", "r2"))
+    fleet = make_fleet(publisher=ground.toml, endpoints=6)
+
+    def on_holder(*argv: str) -> subprocess.CompletedProcess[str]:
+        return ctl_of(fleet, fleet.holder())(*argv)
+
+    def overrides() -> set[tuple[object, ...]]:
+        return facts(json.loads(on_holder("--json", "overrides").stdout))
+
+    def wait_dns(*numbers: int) -> None:
+        fleet.wait(lambda: ground.values(WWW) == octets(*numbers))
+
+    def fail_over(*numbers: int) -> None:
+        """Check that the holder withdraws a failed endpoint, and publishes it again."""
+        fleet.endpoints[5].down()
+        wait_dns(*numbers)
+        fleet.endpoints[5].up()
+        wait_dns(*numbers, 6)
+
+    def restart(name: str, to: Release | None) -> None:
+        """Restart a replica with another release; the other one must then hold the same state."""
+        before, published = overrides(), ground.values(WWW)
+        assert before
+        assert fleet.stop(name) == 0
+        fleet.holder(but=name)
+        fleet[name].release = to
+        fleet.start(name)
+        assert fleet.status(name)["version"] == (to.version if to else __version__)
+        assert (overrides(), ground.values(WWW)) == (before, published)
+
+    for replica in fleet.replicas.values():
+        replica.release = release
+    fleet.start("r1")
+    wait_dns(1, 2, 3, 4, 5, 6)
+    fleet.start("r2")
+    foreign = ground.foreign()
+    command(on_holder, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    wait_dns(2, 3, 4, 5, 6)
+
+    # An old holder with a new follower.
+    restart("r2", None)
+    fail_over(2, 3, 4, 5)
+
+    # A new holder with an old follower.
+    restart("r1", release)
+    assert fleet.holder() == "r2"
+    command(on_holder, "force-down", "192.0.2.2", "--reason", "corrupt", "--for", "1h")
+    fail_over(3, 4, 5)
+
+    restart("r1", None)
+    restart("r2", None)
+    fail_over(3, 4, 5)
+
+    # An old holder with the state that a new one wrote.
+    restart("r1", release)
+    restart("r2", release)
+    assert fleet.holder() == "r1"
+    command(on_holder, "clear", "192.0.2.2")
+    fail_over(2, 3, 4, 5)
+    assert ground.foreign() == foreign
+
+
+def ctl_of(cluster: Cluster | Fleet, name: str) -> Ctl:
     """Return the client of the release that the member runs."""
     seat = cluster[name]
     return partial(seat.release.ctl, seat.socket) if seat.release else partial(cluster.ctl, name)
