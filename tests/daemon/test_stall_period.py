@@ -2,21 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
-from dnslb.config.load import load_config
-from dnslb.daemon.instance import Instance
+from dnslb.daemon.instance import _stall_period_s
 from dnslb.model.votes.health import STALL_S
+from tests.decide.world import balancer, settings
 
 
-async def test_idle_loop_is_watched_closely_only_with_down_after(tmp_path: Path) -> None:
-    def period_s(policy: str) -> float:
-        path = tmp_path / "dnslb.toml"
-        path.write_text(
-            f'election = "singleton"\nstate-dir = "{tmp_path}"\nprovider = "file"\n'
-            f'file-dir = "{tmp_path}"\n'
-            f'[lb."www.example.org"]\nendpoints = ["tcp://127.0.0.1:1"]\n{policy}\n'
-        )
-        return Instance(load_config(["--config", str(path)], {}, at_start=True)).stalls.period_s
-
-    assert period_s("down-after = 5") < STALL_S < period_s("")
+def test_idle_loop_is_watched_closely_only_if_a_name_has_down_after() -> None:
+    usual = balancer("www.example.org", "192.0.2.1")
+    delayed = balancer("api.example.org", "192.0.2.1", down_after_s=5)
+    assert _stall_period_s(settings(usual, delayed)) < STALL_S < _stall_period_s(settings(usual))
