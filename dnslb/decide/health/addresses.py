@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
@@ -52,6 +53,11 @@ class MonitoredAddress(NamedTuple):
             if (state := states[worst_position(states, positions)]) != DOWN:
                 return priority, state
         return self.priority, DOWN
+
+    def stops_working(self, before: Sequence[int], after: Sequence[int]) -> bool:
+        """Return whether a check that passed fails now, and none was failing before."""
+        changes = {(before[p], after[p]) for p in self.positions}
+        return (UP, DOWN) in changes and all(old != DOWN for old, _ in changes)
 
     def vote(
         self, lb: LoadBalancer, states: Sequence[int], *, is_forced_up: bool
@@ -121,10 +127,13 @@ class BalancerHealth:
             return []
         changed = {p for p, state in enumerate(self.states) if state != before[p]}
         self.since_wall = [now.wall if p in changed else s for p, s in enumerate(self.since_wall)]
+        affected = [one for one in self.addresses if not changed.isdisjoint(one.positions)]
+        for one in affected:
+            if one.damper.working_mono == -math.inf and one.stops_working(before, self.states):
+                one.damper.early_failure_mono = now.mono
         return [
             change
-            for one in self.addresses
-            if not changed.isdisjoint(one.positions)
+            for one in affected
             for positions in one.roles.values() or [one.positions]
             if (change := self._report(one, positions))
         ]

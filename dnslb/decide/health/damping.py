@@ -61,6 +61,8 @@ class FlapDamper:
     """The state in effect; None until the first state has lasted long enough."""
     healthy_mono: float = float("-inf")
     """When the address was last known to be healthy."""
+    early_failure_mono: float = float("-inf")
+    """When a passing check of the address failed, if the address had not become healthy yet."""
     recovered_mono: float | None = None
     """When the address last recovered; None once it has failed again."""
     flaps: int = 0
@@ -74,6 +76,11 @@ class FlapDamper:
     """Whether an operator's override is active on the address."""
     is_planned: bool = False
     """Whether the last failure happened during an override, as in maintenance."""
+
+    @property
+    def working_mono(self) -> float:
+        """When the address was last seen to work, even if some checks had no result; else -inf."""
+        return max(self.healthy_mono, self.early_failure_mono)
 
     def flap_count(self, mono: float) -> int:
         """Return the flap count, reduced by one for each `FLAP_WINDOW_S` since the last flap."""

@@ -131,9 +131,9 @@ class Balancer:
         history = self._update_history(context)
         inputs = SelectionInput(self.lb.policy, states.candidates, context.published, history)
         desired = choose_addresses(inputs)
-        self.first = None if context.owned else self.first or FirstPublication()
+        self.first = None if context.owned else self.first or FirstPublication(context.now.mono)
         if self.first is not None:
-            self.first.record(inputs, desired)
+            self.first.record(inputs, desired, self.dampers)
             pending = self._without_first_result(states.candidates)
             desired = self.first.wait_for_primary(inputs, desired, pending, context)
         self.desired, self.decided = desired, True

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 
+from dnslb.decide.health.damping import FlapDamper
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.desired import choose_addresses
 from dnslb.decide.selection.inputs import SelectionInput
@@ -22,27 +23,38 @@ _DESIRED_SETS_MAX = 100
 class FirstPublication:
     """The history of one name from startup until dnslb owns addresses there."""
 
-    __slots__ = ("_desired_sets", "_first_read", "_wait_until_mono")
+    __slots__ = ("_began_mono", "_desired_sets", "_first_read", "_wait_until_mono")
 
-    def __init__(self) -> None:
+    def __init__(self, began_mono: float) -> None:
+        self._began_mono = began_mono
         # The RRsets that were desired while the health of every endpoint was known.
         self._desired_sets: set[frozenset[str]] = set()
         self._first_read: Collection[frozenset[str]] | None = None
         # When the wait for a preferred endpoint ends; infinite if it has not begun.
         self._wait_until_mono = math.inf
 
-    def record(self, lb: SelectionInput, desired: DesiredAddresses) -> None:
-        """Remember the first read of the name, and ``desired`` if all health states are known."""
+    def record(
+        self, lb: SelectionInput, desired: DesiredAddresses, dampers: Mapping[str, FlapDamper]
+    ) -> None:
+        """Remember the first read of the name, and ``desired`` if all health states are known.
+
+        Also remember what would be desired without the failures during this history, because
+        they may have happened before the last address had its first result.
+        """
         if self._first_read is None and lb.published is not None:
             self._first_read = _split_by_type(lb.published)
             # Only the leader runs discovery, so time that was spent as a follower does not count.
             self._wait_until_mono = math.inf
-        if unknown := [c for c in lb.candidates if c.state == "unknown"]:
-            if not all(c.up_after_s for c in unknown):
-                return
-            # `up-after` does not apply to an address that is in DNS, which adoption assumes.
-            voted = [c._replace(state="healthy") if c.up_after_s else c for c in lb.candidates]
-            desired = choose_addresses(SelectionInput(lb.policy, voted, lb.published, lb.history))
+        # `up-after` does not apply to an address that is in DNS, which adoption assumes.
+        rising = {c.address for c in lb.candidates if c.up_after_s}
+        if any(c.state == "unknown" and c.address not in rising for c in lb.candidates):
+            return
+        self._remember(_desired_with_healthy(lb, rising) if rising else desired)
+        down = (c.address for c in lb.candidates if c.state == "unhealthy")
+        if failed := {a for a in down if dampers[a].working_mono > self._began_mono}:
+            self._remember(_desired_with_healthy(lb, rising | failed))
+
+    def _remember(self, desired: DesiredAddresses) -> None:
         if len(self._desired_sets) < _DESIRED_SETS_MAX and not desired.mirrors_dns:
             self._desired_sets.update(_split_by_type(desired.addresses))
 
@@ -73,6 +85,12 @@ class FirstPublication:
             return desired
         unchanged = DesiredAddresses(lb.published or (), "unknown")
         return unchanged.because(Why.AWAITING_PRIMARY, awaited)
+
+
+def _desired_with_healthy(lb: SelectionInput, addresses: Collection[str]) -> DesiredAddresses:
+    """Return what would be desired if ``addresses`` were healthy too."""
+    assumed = [c._replace(state="healthy") if c.address in addresses else c for c in lb.candidates]
+    return choose_addresses(SelectionInput(lb.policy, assumed, lb.published, lb.history))
 
 
 def _split_by_type(addresses: Collection[str]) -> list[frozenset[str]]:

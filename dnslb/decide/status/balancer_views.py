@@ -180,8 +180,8 @@ def _count_endpoints(
         if c.state == "healthy":
             healthy += one.endpoints
         elif c.state == "unhealthy":
-            site = health.lb.sites.get(c.address, "")
-            down.append(DownAddress(c.address, site, one.endpoints, c.healthy_mono, c.published))
+            site, at_mono = health.lb.sites.get(c.address, ""), one.damper.working_mono
+            down.append(DownAddress(c.address, site, one.endpoints, at_mono, c.published))
     return healthy, total, down
 
 

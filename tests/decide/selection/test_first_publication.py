@@ -50,6 +50,46 @@ def test_record_is_adopted_if_it_was_desired_before_its_first_read(
     assert bool(world.held()) != is_adopted
 
 
+def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> None:
+    """Rule 3.3 of `safety.md`."""
+    world = World(settings(balancer(WWW, A, B)))
+    world.publish(WWW, A, B)
+    world.start(lease=False).vote_all({A: "up"})
+    world.wait(1)
+    world.vote_all({A: "down"})
+    world.vote_all({B: "up"})
+    world.feed(LeaseChanged(world.lease()))
+    assert (world.dns(WWW), world.held()) == ((B,), [])
+
+
+@pytest.mark.parametrize(
+    ("results", "is_adopted"),
+    [
+        ([{B: "down"}], True),
+        ([{B: "down", C: "down"}], True),
+        # The second check may be wrong: it has never passed.
+        ([{C: "down"}], False),
+        ([{C: "down"}, {B: "down"}], False),
+    ],
+)
+def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
+    results: list[dict[str, str]], is_adopted: bool
+) -> None:
+    """Rule 3.3 of `safety.md`."""
+    second_check = replace(endpoint(f"tcp://{C}:80"), address=B)
+    world = World(settings(balancer(WWW, A, B, second_check)))
+    world.publish(WWW, A, B)
+    world.start().vote_all({B: "up"})
+    for votes in (*results, {A: "up"}):
+        world.wait(1)
+        world.vote_all(votes)
+    assert world.dns(WWW) == ((A,) if is_adopted else (A, B))
+    assert bool(world.held()) != is_adopted
+    world.wait(5)
+    is_from_start = any("since checks began" in row.sentence for row in world.status.attention)
+    assert is_from_start != is_adopted
+
+
 def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
     """Rule 3.3 of `safety.md`."""
     world = World(settings(balancer(WWW, A, B)))
