@@ -1,0 +1,21 @@
+"""The directory of the journal."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from dnslb.journal.files import JournalFileWriter, list_journal_files
+
+
+def test_missing_state_directory_is_created_only_at_first(tmp_path: Path) -> None:
+    """With a Kubernetes Lease, nothing else creates it. Later, its absence is a fault."""
+    directory = tmp_path / "state" / "journal"
+    files = JournalFileWriter(directory, 1_000_000, 3600.0)
+    files.rotate(0.0)
+    assert len(list_journal_files(directory)) == 1
+    shutil.rmtree(directory.parent)
+    with pytest.raises(FileNotFoundError):
+        files.rotate(0.0)
