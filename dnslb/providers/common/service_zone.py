@@ -55,7 +55,7 @@ class ZoneContents:
     records: Sequence[ServiceRecord]
     """All records at the requested names."""
     total: int
-    """The number of records in the whole zone."""
+    """The number of records in the whole zone, or a lower bound of at least 1."""
     refused: Mapping[str, Blocker] = field(default_factory=dict)
     """Names that cannot be written for a service-specific reason."""
     basis: object = field(default=None, compare=False, repr=False)

@@ -148,9 +148,8 @@ class HostedReader:
         records = [record for one in found.values() for record in one.records]
         return ZoneContents(
             records,
-            # After a read by name, the zone's size is unknown. Add one, so that the zone is not
-            # taken to contain only these records.
-            len(records) + 1 if fetched.whole is None else len(fetched.whole.records),
+            # After a read by name, the zone's size is unknown, but it was not seen to be empty.
+            max(len(records), 1) if fetched.whole is None else len(fetched.whole.records),
             refused={name: one.refused for name, one in found.items() if one.refused is not None},
             proxied=frozenset(name for name, one in found.items() if one.is_proxied),
             proxies_apex=any(one.proxies_apex for one in found.values()),

@@ -144,6 +144,15 @@ async def test_zone_that_suddenly_reads_as_empty_is_an_error() -> None:
         await bench.provider.read(ZONE, NAMES)
 
 
+async def test_zone_may_be_empty_after_its_last_record_is_removed() -> None:
+    """The canary does this in a new zone."""
+    bench = Bench()
+    await bench.provider.read(ZONE, NAMES)
+    bench.api.records[ZONE] = [one for one in bench.api.records[ZONE] if one.name == MARKER]
+    await fence_of(bench).reset(ZONE, only=TOKEN)
+    assert await fence_of(bench).read(ZONE) is None
+
+
 async def test_takeover_between_read_and_batch_fails_the_batch(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
