@@ -98,8 +98,10 @@ class JournalFileWriter:
 
         Pass 0 as ``wall`` right after a clock jump, so that no file is deleted for its age.
         """
-        # With a Kubernetes Lease, nothing else creates the state directory.
-        self._directory.mkdir(mode=0o700, parents=self._open_path is None, exist_ok=True)
+        if self._open_path is None:
+            # With a Kubernetes Lease, nothing else creates the state directory.
+            self._directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._directory.mkdir(mode=0o700, exist_ok=True)
         for part in self._directory.glob("*.part"):
             part.unlink()  # Remove partial files left by a process that exited during compression.
         for packed in self._directory.glob("*.gz"):
