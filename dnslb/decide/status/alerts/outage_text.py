@@ -296,7 +296,7 @@ def _describe_status_of_some(status: str, endpoints: int, limit: str, cause: str
         "rejected": f"{plural(endpoints, 'withdrawal')} {was} rejected by an operator",
         "published": f"{endpoints} {is_} still in DNS{cause}",
         "served": f"{endpoints} {is_} still returned by a name server",
-        "absent": f"{endpoints} {is_} not in DNS",
+        "absent": f"{plural(endpoints, 'endpoint')} {is_} not in DNS",
         "unknown": f"{endpoints} may be in DNS (records not read yet)",
     }.get(status) or f"{endpoints} {is_} kept in DNS{_WHY_PUBLISHED[status]}"
 
