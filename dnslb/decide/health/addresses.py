@@ -54,10 +54,13 @@ class MonitoredAddress(NamedTuple):
                 return priority, state
         return self.priority, DOWN
 
-    def stops_working(self, before: Sequence[int], after: Sequence[int]) -> bool:
-        """Return whether a check that passed fails now, and none was failing before."""
+    def track_early_failure(self, before: Sequence[int], after: Sequence[int], now: Now) -> None:
+        """Record that a passing check is the first to fail, and forget that when it recovers."""
         changes = {(before[p], after[p]) for p in self.positions}
-        return (UP, DOWN) in changes and all(old != DOWN for old, _ in changes)
+        if (DOWN, UP) in changes:
+            self.damper.early_failure_mono = -math.inf
+        elif (UP, DOWN) in changes and all(old != DOWN for old, _ in changes):
+            self.damper.early_failure_mono = now.mono
 
     def vote(
         self, lb: LoadBalancer, states: Sequence[int], *, is_forced_up: bool
@@ -129,8 +132,8 @@ class BalancerHealth:
         self.since_wall = [now.wall if p in changed else s for p, s in enumerate(self.since_wall)]
         affected = [one for one in self.addresses if not changed.isdisjoint(one.positions)]
         for one in affected:
-            if one.damper.working_mono == -math.inf and one.stops_working(before, self.states):
-                one.damper.early_failure_mono = now.mono
+            if one.damper.healthy_mono == -math.inf:
+                one.track_early_failure(before, self.states, now)
         return [
             change
             for one in affected
@@ -161,6 +164,10 @@ class BalancerHealth:
             if state == DOWN and e.address in down:
                 found[e.address] = min(since, found.get(e.address, since))
         return found
+
+    def working_after(self, mono: float) -> set[str]:
+        """Return the addresses that were seen to work after ``mono``, at their only priority."""
+        return {a.address for a in self.addresses if a.damper.working_mono > mono and not a.roles}
 
     def unchecked_among(self, addresses: Collection[str], votes: VoteCount) -> set[str]:
         """Return those of ``addresses`` that have had no health state, and have no check result."""

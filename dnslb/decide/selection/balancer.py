@@ -133,7 +133,7 @@ class Balancer:
         desired = choose_addresses(inputs)
         self.first = None if context.owned else self.first or FirstPublication(context.now.mono)
         if self.first is not None:
-            self.first.record(inputs, desired, self.dampers)
+            self.first.record(inputs, desired, self.health)
             pending = self._without_first_result(states.candidates)
             desired = self.first.wait_for_primary(inputs, desired, pending, context)
         self.desired, self.decided = desired, True

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 
-from dnslb.decide.health.damping import FlapDamper
+from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.desired import choose_addresses
 from dnslb.decide.selection.inputs import SelectionInput
@@ -33,9 +33,7 @@ class FirstPublication:
         # When the wait for a preferred endpoint ends; infinite if it has not begun.
         self._wait_until_mono = math.inf
 
-    def record(
-        self, lb: SelectionInput, desired: DesiredAddresses, dampers: Mapping[str, FlapDamper]
-    ) -> None:
+    def record(self, lb: SelectionInput, desired: DesiredAddresses, health: BalancerHealth) -> None:
         """Remember the first read of the name, and ``desired`` if all health states are known.
 
         Also remember what would be desired without the failures during this history, because
@@ -50,8 +48,8 @@ class FirstPublication:
         if any(c.state == "unknown" and c.address not in rising for c in lb.candidates):
             return
         self._remember(_desired_with_healthy(lb, rising) if rising else desired)
-        down = (c.address for c in lb.candidates if c.state == "unhealthy")
-        if failed := {a for a in down if dampers[a].working_mono > self._began_mono}:
+        down = {c.address for c in lb.candidates if c.state == "unhealthy"}
+        if down and (failed := down & health.working_after(self._began_mono)):
             self._remember(_desired_with_healthy(lb, rising | failed))
 
     def _remember(self, desired: DesiredAddresses) -> None:

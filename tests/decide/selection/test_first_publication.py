@@ -70,13 +70,14 @@ def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> 
         # The second check may be wrong: it has never passed.
         ([{C: "down"}], False),
         ([{C: "down"}, {B: "down"}], False),
+        ([{B: "down"}, {B: "up"}, {C: "down"}], False),
     ],
 )
 def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
     results: list[dict[str, str]], is_adopted: bool
 ) -> None:
     """Rule 3.3 of `safety.md`."""
-    second_check = replace(endpoint(f"tcp://{C}:80"), address=B)
+    second_check = endpoint(f"tcp://{C}:80", address=B)
     world = World(settings(balancer(WWW, A, B, second_check)))
     world.publish(WWW, A, B)
     world.start().vote_all({B: "up"})
@@ -88,6 +89,18 @@ def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
     world.wait(5)
     is_from_start = any("since checks began" in row.sentence for row in world.status.attention)
     assert is_from_start != is_adopted
+
+
+def test_address_that_worked_only_as_a_standby_does_not_cause_adoption() -> None:
+    """Rule 3.3 of `safety.md`."""
+    as_standby = endpoint(f"tcp://{C}:80", address=B, priority=1)
+    world = World(settings(balancer(WWW, A, B, as_standby)))
+    world.publish(WWW, A, B)
+    world.start().vote_all({A: "up", B: "down", C: "up"})
+    world.wait(1)
+    world.vote_all({C: "down"})
+    assert world.dns(WWW) == (A, B)
+    assert world.held()
 
 
 def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
