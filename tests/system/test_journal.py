@@ -25,7 +25,7 @@ def test_an_outage_before_a_crash_is_explained_after_it(stage) -> None:
     stage.wait_answer("1", "2")
     stage.endpoints[1].down()
     stage.wait_answer("1")
-    stage.wait(lambda: "applied" in stage.ctl("events", "-n", "1").stdout)
+    stage.wait(lambda: "withdrew 192.0.2.2" in stage.ctl("events").stdout)
 
     def changes() -> list[dict]:
         return json.loads(stage.ctl("--json", "changes", "--since", "1h").stdout)
