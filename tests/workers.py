@@ -20,7 +20,12 @@ from typing import Any
 
 import pytest
 
-WAITING = ("tests/system/", "tests/deploy/", "tests/dnslbctl/console/")
+WAITING = (
+    "tests/system/",
+    "tests/deploy/",
+    "tests/dnslbctl/console/",
+    "tests/providers/bind/test_races",
+)
 """Tests that wait for processes more than they compute."""
 LONGEST = (
     "tests/system/test_cname_dnssec",
@@ -31,6 +36,8 @@ LONGEST = (
     "tests/deploy/test_container",
     "tests/deploy/test_debian",
     "tests/deploy/test_systemd",
+    "tests/providers/bind/test_races",
+    "tests/election/raft/consensus/test_lease_",
     "tests/generated/",
     "tests/sim/",
     "tests/decide/",
