@@ -39,7 +39,7 @@ PRIMARY_WAIT_S = 10
 DETECTION_S = 25
 """Auto-detection waits for each server to respond, or to time out twice."""
 RETRY_S_MAX, REFUSAL_RETRY_S_MAX, ZONE_READ_S = 65, 310, 310
-FIRST_RETRY_S_MAX = 15
+FIRST_RETRY_S_MAX, REFUSED_ADDITION_S = 15, 30
 ALERT_END_S = 40
 SOURCE_LAG_S = {"file": 3, "nodes": 2, "service": 2, "host": 8, "srv": 8}
 DNS_SOURCE_REMOVAL_S = 100
@@ -86,6 +86,7 @@ class _NameState:
     excused_at: dict[str, float] = field(default_factory=dict)
     """When a refused addition last kept each address from changing."""
     written_at: float = LONG_AGO
+    empty_at: float = -NEVER
     written_types: set[str] = field(default_factory=set)
 
 
@@ -473,8 +474,10 @@ class Oracle:
             first_s += PRIMARY_WAIT_S
         free_from = max(self._leads_from + first_s, balancer.added + first_s, state.blocked_until)
         if not published:
+            state.empty_at = now
+        if state.empty_at >= self._last_refusal:
             # A first publication withdraws nothing, so it backs off even after a single refusal.
-            free_from = max(free_from, self._last_refusal + FIRST_RETRY_S_MAX)
+            free_from = max(free_from, self._last_refusal + REFUSED_ADDITION_S)
         limit_s = self._write_s + self._patience_s + (HANDOVER_S if self.needs_handover else 0)
         wrong = {("stuck", v): bounds.forbidden.get(v, LONG_AGO) for v in published - state.held}
         if not (is_cname and published):
