@@ -49,10 +49,15 @@ def served(server: Named) -> set[str]:
     return {r.to_text().rpartition(".")[2] for rrset in answer.answer for r in rrset}
 
 
+def changes(stage: Stage) -> list[Any]:
+    """Return the changes of addresses, without the reload test, which may start at any time."""
+    return [change for change in stage.json("changes?all=1") if not change.get("serial_only")]
+
+
 def newest(stage: Stage) -> Any:
     """The newest change; one without a state while there is none."""
-    changes = stage.json("changes?all=1")
-    return max(changes, key=lambda c: c["created_at"], default={"state": None, "after": None})
+    none = {"state": None, "after": None}
+    return max(changes(stage), key=lambda c: c["created_at"], default=none)
 
 
 def kinds(stage: Stage) -> list[str]:
@@ -103,7 +108,7 @@ def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
     assert f"127.0.0.1:{server.port} does not respond (connection refused)" in row["sentence"]
     assert "changes to example.org cannot be verified" in row["sentence"]
     stage.wait(lambda: newest(stage)["state"] == "applied")
-    states = [change["state"] for change in stage.json("changes?all=1")]
+    states = [change["state"] for change in changes(stage)]
     assert states[:2] == ["applied", "applied"]
     assert "published" in states[2:]
     server.start()
@@ -124,8 +129,8 @@ def test_changes_are_written_while_a_server_never_responds(stage: Stage) -> None
         stage.wait_answer("1")
         stage.endpoints[1].up()
         stage.wait_answer("1", "2")
-        assert len(stage.json("changes?all=1")) >= 3
-        stage.wait(lambda: {one["state"] for one in stage.json("changes?all=1")} == {"applied"})
+        assert len(changes(stage)) >= 3
+        stage.wait(lambda: {one["state"] for one in changes(stage)} == {"applied"})
         assert stage.stop() == 0
 
 
