@@ -198,7 +198,10 @@ def flip_configuration(stage: Stage) -> str:
     return f"{head}[lb]\n{rows}\n".replace("= 0.05", "= 0.001")
 
 
-@pytest.mark.parametrize("flips", [150, pytest.param(3000, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "flips",
+    [150, pytest.param(1000, marks=pytest.mark.long), pytest.param(3000, marks=pytest.mark.soak)],
+)
 def test_foreign_records_are_equal_after_many_random_flips(
     tmp_path: Path, named: StartNamed, flips: int
 ) -> None:

@@ -155,7 +155,10 @@ def edit_of(key: RRsetKey, rrset: RRset | None) -> Callable[[dns.update.UpdateMe
 
 
 @pytest.mark.parametrize("hurried", [False, True], ids=["rehearsed", "hurried"])
-@pytest.mark.parametrize("runs", [20, pytest.param(1000, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "runs",
+    [20, pytest.param(300, marks=pytest.mark.long), pytest.param(1000, marks=pytest.mark.soak)],
+)
 async def test_a_deposed_writer_changes_nothing(
     named: StartNamed, runs: int, hurried: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
