@@ -122,6 +122,7 @@ def run(*argv: str, **more: Any) -> subprocess.CompletedProcess[str]:
             code = process.wait()
         finally:
             process.kill()
+            process.wait()
         texts = []
         for file in (stdout, stderr):
             file.seek(0)

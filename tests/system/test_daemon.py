@@ -176,10 +176,12 @@ def test_explicit_port_in_use_is_listed_as_a_conflicting_setting(
 ) -> None:
     """This also holds for the default port."""
     stage.configure()
+    # The daemons of other tests take and release this port on 127.0.0.1 at any time.
+    host = "127.0.80.80"
     with contextlib.ExitStack() as stack:
-        with contextlib.suppress(OSError):  # another process may have it
-            stack.enter_context(socket.create_server(("127.0.0.1", 8080)))
-        done = daemons.run("-cfg", str(stage.config), "-port", "8080")
+        with contextlib.suppress(OSError):  # another program may have it on all addresses
+            stack.enter_context(socket.create_server((host, 8080)))
+        done = daemons.run("-cfg", str(stage.config), "-listen", host, "-port", "8080")
     assert done.returncode == 1
     assert "--port" in done.stderr.partition("give each a different ")[2]
 
