@@ -20,7 +20,8 @@ class _Plugin(subprocess.Popen[Any]):
     """A plugin process, which is killed together with its children after `PLUGIN_S_MAX`."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options | {"start_new_session": True})
+        options["start_new_session"] = True
+        super().__init__(*arguments, **options)
 
     def communicate(self, *_: Any, **__: Any) -> tuple[Any, Any]:
         """Return the plugin's output. The package passes no input and no timeout."""

@@ -68,8 +68,9 @@ class HetznerAdapter(Adapter):
 
     def _list_rrsets(self, zone: Any) -> list[Any]:
         """List the zone's RRsets, raising on errors; the original method returns an empty list."""
-        self._zone, self._rrsets = zone, zone.get_rrset_all()
-        return self._rrsets
+        rrsets: list[Any] = zone.get_rrset_all()
+        self._zone, self._rrsets = zone, rrsets
+        return rrsets
 
     def _upsert_with_comments(
         self, zone_id: object, name: str, rtype: str, values: Sequence[str], ttl: int
