@@ -37,10 +37,12 @@ def build(directory: Path) -> Path:
         "PYTHONS": python.stdout.strip(),
         "DPKG_DEB_COMPRESSOR_TYPE": "none",
     }
-    if python.stdout.strip() == f"{sys.version_info.major}.{sys.version_info.minor}":
-        # Else compiled modules of another Python are needed, which only PyPI has.
+    needed = list(_needed("dnslb"))
+    is_our_python = python.stdout.strip() == f"{sys.version_info.major}.{sys.version_info.minor}"
+    # Otherwise the build needs wheels that only PyPI has, as it does with `tests/run --newest`.
+    if is_our_python and _are_pinned_versions(needed):
         (wheels := directory / "wheels").mkdir(parents=True)
-        for one in _needed("dnslb"):
+        for one in needed:
             _pack(one, wheels)
         environ |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels)}
     done = subprocess.run(
@@ -66,6 +68,12 @@ def _needed(name: str) -> Iterator[Distribution]:
         if found.name != name:
             yield found
         todo += [re.match(r"[\w.-]+", one)[0] for one in found.requires or ()]
+
+
+def _are_pinned_versions(installed: list[Distribution]) -> bool:
+    """Return whether these have the versions in constraints.txt, which the build insists on."""
+    pins = dict(re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "tests/constraints.txt").read_text()))
+    return all(pins.get(one.name, one.version) == one.version for one in installed)
 
 
 def _pack(installed: Distribution, directory: Path) -> None:
