@@ -55,6 +55,8 @@ def _postgres(home: Path, port: int) -> Command:
 
 def _mariadb(home: Path, port: int, account: str, *options: str) -> Command:
     small = ["--no-defaults", "--user=root", f"--datadir={home}/data", "--innodb-log-file-size=4M"]
+    # A starting server deletes all temporary tables in its tmpdir, also those of other servers.
+    small.append(f"--tmpdir={home}")
     _run(program("mariadb-install-db"), *small, "--skip-test-db")
     setup = _written(home / "setup.sql", f"CREATE USER IF NOT EXISTS {account};")
     return [
