@@ -87,6 +87,7 @@ class _NameState:
     """When a refused addition last kept each address from changing."""
     written_at: float = LONG_AGO
     empty_at: float = -NEVER
+    """When the name last had no records."""
     written_types: set[str] = field(default_factory=set)
 
 
@@ -475,9 +476,9 @@ class Oracle:
         free_from = max(self._leads_from + first_s, balancer.added + first_s, state.blocked_until)
         if not published:
             state.empty_at = now
-        if state.empty_at >= self._last_refusal:
-            # A first publication withdraws nothing, so it backs off even after a single refusal.
-            free_from = max(free_from, self._last_refusal + REFUSED_ADDITION_S)
+        # A first publication withdraws nothing, so it backs off even after a single refusal.
+        back_off_s = REFUSED_ADDITION_S if state.empty_at >= self._last_refusal else -NEVER
+        due_from = {"stuck": free_from, "missing": max(free_from, self._last_refusal + back_off_s)}
         limit_s = self._write_s + self._patience_s + (HANDOVER_S if self.needs_handover else 0)
         wrong = {("stuck", v): bounds.forbidden.get(v, LONG_AGO) for v in published - state.held}
         if not (is_cname and published):
@@ -511,7 +512,7 @@ class Oracle:
                 continue
             # An address leaves after its replacement has been accepted, perhaps in another write.
             waits = (times.get(value, LONG_AGO) for times in (state.published_at, state.excused_at))
-            if now > max(since, free_from, *waits) + limit_s:
+            if now > max(since, due_from[rule], *waits) + limit_s:
                 text = f"{name.fqdn} has {sorted(published)} instead of {sorted(bounds.ideal)}"
                 raise Violation(rule, f"{text}, with no obstacle to changing {value}")
             self.is_settled &= bool(is_blocked)
