@@ -51,7 +51,7 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     )
     (to_install,) = section(SOLO, "1. Install")
     # The release that the page starts from.
-    host.run(to_install.replace(f"dnslb-{__version__}", "dnslb-0.3.0"))
+    host.run(to_install.replace(f"dnslb-{__version__}", "dnslb-0.4.0"))
     to_copy, to_start = section(SOLO, "A single instance")
     host.run(to_copy)
     ours = ", ".join(f'"none://{address}:80"' for address in (A, B, C))
@@ -78,19 +78,19 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     wait(A, B, C)
 
     (to_keep,) = re.findall(r"`(cp -a [^`]+)`,", (ROOT / NOTES).read_text())
-    host.run(f"systemctl stop dnslb; {to_keep.replace('0.1.0', '0.3.0')}")
+    host.run(f"systemctl stop dnslb; {to_keep.replace('0.1.0', '0.4.0')}")
     host.run(install)
     host.run(change_over)
     assert host.run("readlink /opt/dnslb") == f"dnslb-{__version__}\n"
     order(f"drain {C} --reason kernel")
     wait(A, B)
     host.run(back)
-    assert host.run("readlink /opt/dnslb") == "dnslb-0.3.0\n"
+    assert host.run("readlink /opt/dnslb") == "dnslb-0.4.0\n"
     order(f"drain {B} --reason kernel")
     wait(A)
     # That part of the page is about 0.1.0, which was not installed here.
     (back_to_the_copy,) = section(NOTES, "Roll back to 0.1.0")
-    said = host.run(back_to_the_copy.replace("0.1.0", "0.3.0"))
+    said = host.run(back_to_the_copy.replace("0.1.0", "0.4.0"))
     assert B in said
     assert C in said
     wait(A, B, C)

@@ -26,6 +26,7 @@ COMMITS = {
     "0.3.0": "a519aa5a867145ecf2eeaba191f822d77529a1b4",
     # This later release also reports its version as 0.3.0.
     "0.3.0+099c6309": "099c6309929f1be13a6b08f4131d7258ff392fdb",
+    "0.4.0": "93597721ead6d3ef96e612077fdf81fce0a64a6c",
 }
 """The commit of each earlier release, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
