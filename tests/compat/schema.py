@@ -1,0 +1,196 @@
+"""Describes the stored and wire formats that derive from Python types, as one fact per line.
+
+A fact has a path of stored names and positions, but no class name, so classes can be renamed and
+moved. `schemas` holds the facts that have been published. To add the new ones, run:
+
+    .venv-tests/bin/python -m tests.compat.schema
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec import inspect
+
+from dnslb.cli.check.provider_readonly import ProviderFinding
+from dnslb.cli.cluster import host_file, inventory
+from dnslb.control.history import merge, queries
+from dnslb.election import state_codec
+from dnslb.election.raft.consensus import log, messages
+from dnslb.election.raft.network import handshake, peer_messages
+from dnslb.election.raft.storage import sqlite_store, state_machine
+from dnslb.journal.codec import input_codec, line_format
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.election.successor_probe_messages import ProbeReply, ProbeRequest
+from dnslb.model.state import decision_settings
+from dnslb.sources.etcd import codec as etcd_codec
+from dnslb.sources.prober.checks.spoken_protocols import ServerKey
+from dnslb.sources.receiver import codec as agent_codec
+
+DIRECTORY = Path(__file__).with_name("schemas")
+
+FORMATS: Mapping[str, Mapping[str, Any]] = {
+    "journal": {
+        "line": line_format.AnyLine,
+        "settings": decision_settings.Settings,
+        "monitors": MonitorList,
+        "event.read": input_codec._StoredZoneRead,
+        "event.written": input_codec._StoredWriteResult,
+        "event.sighted": input_codec._StoredPropagationCheck,
+        **{f"event.{name}": kind for name, kind in input_codec._PLAIN.items()},
+    },
+    "state": {
+        "file": state_codec._Envelope,
+        "content": state_codec._StateDocument,
+        "owned": state_codec._OwnedRow,
+        "spoken-protocols": list[ServerKey],
+    },
+    "raft-storage": {
+        "hard-state": sqlite_store._HardStateRow,
+        "snapshot": sqlite_store.RaftSnapshot,
+        "configuration": log.ConfigurationChange,
+        "state-machine": state_machine._Snapshot,
+        "command": state_machine._Command,
+        **{f"change.{name}": kind for name, kind in state_machine._KINDS.items()},
+    },
+    "members": {
+        "greeting": handshake.Greeting,
+        "run-check": handshake.RunCheck,
+        "raft": messages.Message,
+        "peer": peer_messages.PeerMessage,
+        "probe-request": ProbeRequest,
+        "probe-reply": ProbeReply,
+    },
+    "agents": {
+        "status": agent_codec.LegacyStatus,
+        "rich-status": agent_codec.RichStatus,
+        "monitor": agent_codec.RichMonitor,
+        "etcd-report": etcd_codec._StoredReportJson,
+    },
+    "cluster-files": {
+        "host-file": host_file._ChecksummedContent,
+        "host-file-content": host_file.HostFile,
+        "inventory": inventory.ClusterInventory,
+    },
+}
+"""For each format, the types that msgspec encodes, by their path in the facts."""
+
+JSON_OBJECTS: Mapping[str, Mapping[str, Any]] = {
+    "members": {"history.why": queries._MemberExplanation, "history.events": merge.MemberEvents},
+    "commands": {"check-provider.finding": ProviderFinding},
+}
+"""For each format, the named tuples that are written as JSON objects with `_asdict`."""
+
+REQUIRED = " is required"
+POSITION_OF = " holds "
+"""Marks the fact that names the field at a position of an array. That name is not stored."""
+
+
+def facts(path: str, kind: inspect.Type, seen: set[type], within: tuple[type, ...] = ()):
+    """Yield the facts about a type, and add the classes that it contains to ``seen``."""
+
+    def below(suffix: str, inner: inspect.Type) -> Iterator[str]:
+        return facts(path + suffix, inner, seen, within)
+
+    match kind:
+        case inspect.Metadata():
+            yield from below("", kind.type)
+        case inspect.UnionType():
+            for alternative in kind.types:
+                yield from below("", alternative)
+        case inspect.LiteralType():
+            yield from (f"{path}: {_json(value)}" for value in kind.values)
+        case inspect.EnumType():
+            yield from (f"{path}: {_json(member.value)}" for member in kind.cls)
+        case inspect.CollectionType():
+            yield from below("[]", kind.item_type)
+        case inspect.TupleType():
+            for index, item in enumerate(kind.item_types):
+                yield from below(f"[{index}]", item)
+        case inspect.DictType():
+            yield from below("{key}", kind.key_type)
+            yield from below("{value}", kind.value_type)
+        case _ if hasattr(kind, "fields") and kind.cls in within:
+            yield f"{path}: recursive"
+        case _ if hasattr(kind, "fields"):
+            seen.add(kind.cls)
+            yield from _record_facts(path, kind, seen, (*within, kind.cls))
+        case _:
+            yield f"{path}: {type(kind).__name__.removesuffix('Type').lower()}"
+
+
+def _record_facts(path: str, kind: Any, seen: set[type], within: tuple[type, ...]):
+    is_array = isinstance(kind, inspect.NamedTupleType) or getattr(kind, "array_like", False)
+    if getattr(kind, "tag", None) is not None:
+        path += f"<{kind.tag}>" if is_array else f"<{kind.tag_field}={kind.tag}>"
+    yield f"{path}: {'array' if is_array else 'object'}"
+    for index, field in enumerate(kind.fields):
+        place = f"{path}[{index}]" if is_array else f"{path}.{field.encode_name}"
+        if is_array:
+            yield f"{place}{POSITION_OF}{field.name}"
+        # Data that omits a field changes its meaning if the default changes.
+        if field.required:
+            yield place + REQUIRED
+        elif isinstance(field.default, int | float | str | enum.Enum | None):
+            yield f"{place} defaults to {_json(field.default)}"
+        yield from facts(place, field.type, seen, within)
+
+
+def _json(value: object) -> str:
+    return msgspec.json.encode(value).decode()
+
+
+def current(name: str, seen: set[type] | None = None) -> set[str]:
+    """Return the facts about a format in today's code."""
+    found = {
+        f"{path}.{field}: present"
+        for path, kind in JSON_OBJECTS.get(name, {}).items()
+        for field in kind._fields
+    }
+    for path, kind in FORMATS.get(name, {}).items():
+        found.update(facts(path, inspect.type_info(kind), set() if seen is None else seen))
+    return found
+
+
+def published(name: str) -> set[str]:
+    path = DIRECTORY / f"{name}.txt"
+    return set(path.read_text().splitlines()) if path.exists() else set()
+
+
+def breaks(old: set[str], new: set[str]) -> list[str]:
+    """Return why data with the ``old`` facts would be misread by code with the ``new`` ones."""
+    positions = {_field_of_array(fact) for fact in new if POSITION_OF in fact}
+    found = []
+    for fact in sorted(old - new):
+        if POSITION_OF in fact:
+            if _field_of_array(fact) in positions:
+                found.append(f"moved: {fact}")
+        elif not fact.endswith(REQUIRED):
+            found.append(f"lost: {fact}")
+    for fact in sorted(new - old):
+        place = fact.removesuffix(REQUIRED)
+        parent = place[: max(place.rfind("."), place.rfind("["))]
+        if fact.endswith(REQUIRED) and old & {f"{parent}: object", f"{parent}: array"}:
+            found.append(f"needs a default: {place}")
+    return found
+
+
+def _field_of_array(fact: str) -> tuple[str, str]:
+    place, _, field = fact.partition(POSITION_OF)
+    return place.rpartition("[")[0], field
+
+
+NAMES = sorted({*FORMATS, *JSON_OBJECTS})
+
+if __name__ == "__main__":
+    DIRECTORY.mkdir(exist_ok=True)
+    for name in NAMES:
+        old, new = published(name), current(name)
+        if found := breaks(old, new):
+            raise SystemExit("\n".join([f"the format {name} is no longer compatible:", *found]))
+        kept = {fact for fact in old if POSITION_OF not in fact}
+        (DIRECTORY / f"{name}.txt").write_text("".join(f"{f}\n" for f in sorted(kept | new)))
