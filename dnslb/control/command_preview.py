@@ -183,6 +183,8 @@ class PreviewBuilder:
                 self._force_down(one)
             case "clear":
                 self._clear_one(one, order)
+            case _:
+                pass
 
     def _drain_one(self, one: TargetedEndpoints) -> None:
         if not one.living & one.targeted_addresses:

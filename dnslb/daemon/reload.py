@@ -93,7 +93,8 @@ def _shown(value: object) -> str:
             return ", ".join(map(_shown, value))
         case str() | Path():
             return repr(str(value))
-    return str(value)
+        case _:
+            return str(value)
 
 
 def supervisor_status(instance: Instance) -> str:

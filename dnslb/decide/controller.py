@@ -23,6 +23,7 @@ from dnslb.decide.events_and_actions import (
     CommandReceived,
     CommitFailed,
     Committed,
+    DeadlineReached,
     EndpointsDiscovered,
     Event,
     GiveUpLease,
@@ -255,6 +256,8 @@ class Controller:
             case MemberConfigsCompared(digest, without_cname):
                 self._writer.members_without_cname = without_cname
                 self._writer.active_configuration.set_agreed(digest)
+            case SettingsChanged() | DeadlineReached():
+                pass
 
     def _on_committed(self, event: Committed, now: Now) -> None:
         """Adopt the newly stored state, and finish whatever was waiting for this commit."""

@@ -62,6 +62,8 @@ class DecisionFilter:
             case AlertListLine(rows=rows, gate=gate):
                 alerts = [row._replace(sentence="", next="") for row in rows]
                 return self._if_new("alerts", "", AlertListLine(alerts, _presence(gate)))
+            case _:
+                pass
         return line
 
     def _reduce_loadbalancer(self, line: LoadBalancerLine) -> LoadBalancerLine | None:

@@ -70,6 +70,8 @@ class ChangeCollector:
                     # had already seen. Ignore that state until the member has found a leader.
                     if self._stored is None or not (self._is_behind and self._has_members):
                         self._add_stored(stored, now.wall, isinstance(event, StateLoaded))
+            case _:
+                pass
 
     def _add_stored(self, stored: Checkpoint, wall: float, by_others: bool) -> None:
         self._resolve_in_flight_writes(stored)

@@ -150,6 +150,8 @@ class _FailurePeriodBuilder:
                 self._add_outcomes(line, [(name, value)])
             case EventBatchLine(events=events):
                 self._add_outcomes(line, events)
+            case _:
+                pass
 
     def _add_outcomes(self, step: InputLine, events: Sequence[tuple[str, msgspec.Raw]]) -> None:
         for name, value in events:

@@ -62,6 +62,8 @@ class TimelineReader:
             case LoadBalancerRemovedLine(wall=wall, name=name):
                 for id_ in self.timelines.get(name, ()):
                     self._add_transition(name, id_, None, wall)
+            case _:
+                pass
 
     def _add_transition(
         self, lb: str, endpoint: str, state: VerdictState | None, wall: float

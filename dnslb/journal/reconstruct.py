@@ -118,6 +118,8 @@ class ReconstructedState:
                 self._agents = agents
             case AlertListLine(rows=rows, gate=gate):
                 self._alerts, self._gate = tuple(row.to_alert() for row in rows), gate
+            case _:
+                pass
 
     def _add_change(self, change: ChangeView) -> None:
         self._changes.pop(change.id, None)

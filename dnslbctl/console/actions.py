@@ -209,7 +209,8 @@ class CommandActions(App[None]):
                 event = self.rows.event_of(key) if isinstance(key, int) else None
                 said = [str(value) for value in (event or {}).values()]
                 return next((name for name in said if name in self.picture.lbs), None)
-        return None
+            case _:
+                return None
 
     def _selected_member(self) -> messages.Member | None:
         """Return the selected member, or the member that the selected alert refers to."""

@@ -465,4 +465,5 @@ class PaneLayout(CommandActions):
                 return details.endpoint_details(self.rows, key, votes)
             case "changes":
                 return details.change_details(self.rows, key)
-        return details.event_details(self.rows, key)
+            case _:
+                return details.event_details(self.rows, key)

@@ -77,7 +77,8 @@ class RecoveryAdvisor:
             case _ if command := row["about"].get("command"):
                 where = row["next"].removesuffix(command).rstrip(" :")
                 return [RecoveryStep(sanitize(where) or "here", sanitize(command))]
-        return ()
+            case _:
+                return ()
 
     def _diagnostic_steps(self, row: messages.Attention) -> list[RecoveryStep]:
         """Return general diagnostic steps for an alert that has no specific remedy."""

@@ -246,6 +246,8 @@ def change_lines(
             lines.append([("when  ", "dim"), (f"in {left}, if nothing changes", "")])
         case "published" | "applied":
             lines.append([("when  ", "dim"), (_times(change, sight.at), "")])
+        case _:
+            pass
     return lines
 
 

@@ -321,7 +321,8 @@ def _response(command: str, values: Mapping[str, Any]) -> list[tuple[str, Any]]:
         case "stats":
             pairs = sorted((key, str(value)) for key, value in values.items())
             return [("stats", [("key", quoted(key)), ("value", quoted(v))]) for key, v in pairs]
-    return [("index", values.get("index"))]
+        case _:
+            return [("index", values.get("index"))]
 
 
 def _server(server: Mapping[str, str]) -> list[tuple[str, str]]:

@@ -197,7 +197,8 @@ def describe_found(value: object) -> str:
             return f"found {value!r}"
         case list():
             return "found a list"
-    return "found a date or time"
+        case _:
+            return "found a date or time"
 
 
 def _is_short(value: object) -> bool:

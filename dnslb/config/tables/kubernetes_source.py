@@ -163,7 +163,8 @@ def _read_path(path: str) -> KubernetesSource:
                         "name of lower-case letters, digits and hyphens"
                     )
             return KubernetesSource(resource, namespace, name)
-    raise InvalidValue(f"invalid k8s:// URL: {_FORMS}")
+        case _:
+            raise InvalidValue(f"invalid k8s:// URL: {_FORMS}")
 
 
 def _read_parameters(url: str) -> dict[str, str]:

@@ -96,6 +96,8 @@ class _ArgumentConverter:
                 sentence = "expected a string, found a date or time"
                 self._findings.error(self._origin.place(*path), sentence)
                 return None
+            case _:
+                pass
         return value
 
     def _secret(self, text: str, place: str) -> Secret | None:
@@ -120,6 +122,8 @@ def secrets_within(value: object) -> Iterator[Secret]:
         case list() | tuple():
             for inner in value:
                 yield from secrets_within(inner)
+        case _:
+            pass
 
 
 def reveal_secrets(value: object) -> Any:
@@ -134,4 +138,5 @@ def reveal_secrets(value: object) -> Any:
             return {key: reveal_secrets(inner) for key, inner in value.items()}
         case list():
             return [reveal_secrets(inner) for inner in value]
-    return value
+        case _:
+            return value

@@ -275,7 +275,8 @@ def _run_local_query(archive: Archive, question: Sequence[str], wall: float) -> 
             return {"timelines": archive.timelines(wall), "changes": changes}
         case ["events"]:
             return _read_member_events(archive, wall)._asdict()
-    raise HistoryUnavailable(f"unknown history query {'/'.join(question)}")
+        case _:
+            raise HistoryUnavailable(f"unknown history query {'/'.join(question)}")
 
 
 def _decompress_json(data: bytes) -> Any:

@@ -112,6 +112,8 @@ class Handover:
                 zone, _, Failure() as failure
             ):
                 self._record_result(zone, failure)
+            case _:
+                pass
 
     def _record_response(self, event: Event) -> None:
         """Record whether the provider responded to a read or a write, even if with a refusal."""

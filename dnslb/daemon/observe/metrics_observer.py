@@ -31,6 +31,8 @@ class MetricsObserver:
                         self._counters.applied_to_published_s.observe(took_s)
             case LoopStalled(stalled_s):
                 self._counters.count_stall(stalled_s)
+            case _:
+                pass
 
     def record_status(self, status: Status) -> None:
         applied = [] if status.changes is self._changes else [*self._newly_applied(status.changes)]

@@ -139,6 +139,8 @@ def _effects(
                 yield from (_Effect(subject, True) for subject in subjects)
             case RequestDeletion(name):
                 yield _Effect(name, name not in state.deletions)
+            case _:
+                pass
 
 
 def _covers(

@@ -57,4 +57,5 @@ def next_step(error: DnslbError, namespace: str) -> str:
                 "follow the advice in the error. To see who last changed the ConfigMap, run "
                 f"kubectl get configmap -n {namespace} -o yaml --show-managed-fields"
             )
-    return "check the API server"
+        case _:
+            return "check the API server"

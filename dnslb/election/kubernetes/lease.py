@@ -492,6 +492,8 @@ class LeaseElection:
                     self._holding = LeaseTenure(answer.uid, record.transitions, until)
             case "release":
                 self._own_writes = ()
+            case _:
+                pass
 
     def _good_until(self, sent_at: float) -> float:
         return sent_at + self.timing.deadline_s if sent_at >= self._clock_jump_boot else -math.inf

@@ -402,6 +402,8 @@ class EventWriter:
             case ZoneResultBatch(answers):
                 for answer in answers:
                     self.remember(answer, now)
+            case _:
+                pass
 
     def _forget_propagation_results(self) -> None:
         for known in [one for one in self._newest if one.startswith("sighted ")]:
@@ -564,6 +566,8 @@ class EventReader:
             case EventBatchLine(events=events):
                 answers = [_decode_event(name, value, self._find_plan) for name, value in events]
                 return ZoneResultBatch(tuple(answers))  # type: ignore[arg-type]
+            case _:
+                pass
         return None
 
     def _report(self, line: ReportLine) -> Report:

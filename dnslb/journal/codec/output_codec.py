@@ -61,6 +61,8 @@ class OutputWriter:
                     yield PlanSubmittedLine(plan.zone, plan.id, plan.term)
                 case PublishStatus(status):
                     yield from self.status(status)
+                case _:
+                    pass
 
     def status(self, status: Status) -> Iterator[JournalLine]:
         yield from self._loadbalancers(status.loadbalancers, status.at.wall)

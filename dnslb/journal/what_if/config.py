@@ -215,6 +215,8 @@ class _WhatIfRun:
                 leads = self._simulation.leads
                 others = {} if leads else changed_rrsets(before.checkpoint, state.checkpoint)
                 self._simulation.adopt_real_state(state, others)
+            case _:
+                pass
 
     def _deliver_report(self, report: Report) -> None:
         monitors = self._simulation.status.monitors

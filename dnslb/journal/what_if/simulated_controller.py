@@ -241,6 +241,8 @@ class Simulation:
                 yield Committed(ticket, self._state)
             case ApplyPlan(plan):
                 yield self._write(plan)
+            case _:
+                pass
 
     def _zone_of(self, name: str) -> str:
         """Return a name's zone.

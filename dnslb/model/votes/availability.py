@@ -78,6 +78,8 @@ class AvailabilityStats:
                 self.down_s += took_s
                 self._outage_s += took_s
                 self.longest_s = max(self.longest_s, self._outage_s)
+            case None:
+                pass
         if state == "up":
             self.out_since = None
         elif state == "down" and self.out_since is None:

@@ -343,7 +343,8 @@ class RowList(Widget, can_focus=True):
                 text = self._cut(f"  {self._ink.displayable(text)}", self.size.width)
                 segments = [Segment(text, base + self._ink.style("dim"))]
                 return Strip(segments).adjust_cell_length(self.size.width, base)
-        raise AssertionError(look)
+            case _:
+                raise AssertionError(look)
 
     def _heading(self, column: Column) -> str:
         return column.title + self._sort_mark * (column.title == self.sorted_by)

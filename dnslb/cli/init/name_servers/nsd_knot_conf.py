@@ -139,6 +139,8 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
                 case ["add", name, pattern]:
                     values = {"name": [name], "include-pattern": [pattern]}
                     zones.append(Clause("zone", path, values))
+                case _:
+                    pass
     for zone in zones:
         name = (zone.value("name") or "").lower().removesuffix(".")
         if zone.value("name") is None:

@@ -66,7 +66,8 @@ def _step(source: KubernetesSource, error: KubernetesError) -> str:
             )
         case KubernetesThrottled():
             return "check the load on the API server"
-    return "check the API server, the network path to it, and TLS"
+        case _:
+            return "check the API server, the network path to it, and TLS"
 
 
 def _permission_step(source: KubernetesSource) -> str:

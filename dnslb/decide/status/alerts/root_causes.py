@@ -91,7 +91,8 @@ def _may_be_symptom(alert: StatusAlert, disputed: Container[str]) -> bool:
             return alert.subject in disputed
         case Kind.RAFT_REFUSED:  # As a warning, it quotes a running member's own reason.
             return alert.severity == "info"
-    return alert.kind != Kind.FAILOVER_BLOCKED
+        case _:
+            return alert.kind != Kind.FAILOVER_BLOCKED
 
 
 def _explains(

@@ -33,10 +33,13 @@ from dnslb.election.raft.consensus.messages import (
     AppendEntriesReply,
     InstallSnapshot,
     Message,
+    PeerPayload,
     PreVote,
     PreVoteReply,
     RequestVote,
     RequestVoteReply,
+    RunIdChallengeMessage,
+    RunIdRenewedMessage,
     StaleTermMessage,
     TimeoutNow,
 )
@@ -437,6 +440,10 @@ class RaftMember:
                 self.elections.on_pre_vote_reply(peer, message)
             case TimeoutNow():
                 self.elections.on_timeout_now(peer, message)
+            case (
+                StaleTermMessage() | PeerPayload() | RunIdChallengeMessage() | RunIdRenewedMessage()
+            ):
+                pass
 
     def _on_leader_message(self, peer: str, call: AppendEntries | InstallSnapshot) -> None:
         """Follow the sender and honor its lease, unless its term is over."""

@@ -185,7 +185,8 @@ def _encode_change(change: ReplicatedChange) -> _Encoded:
             return ClearOverrides(
                 tuple((lb, encode_stored_subject(one)) for lb, one in change.keys)
             )
-    return change
+        case _:
+            return change
 
 
 def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
@@ -209,7 +210,8 @@ def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
             return (SetOverrides(tuple(map(decode_override, change.overrides))),)
         case ClearOverrides():
             return (ClearOverrides(tuple((lb, decode_subject(one)) for lb, one in change.keys)),)
-    return (change,)
+        case _:
+            return (change,)
 
 
 def version_needed(changes: tuple[ReplicatedChange, ...]) -> int:
