@@ -19,6 +19,7 @@ from dnslb.control.metrics import process
 from dnslb.control.metrics.alerts import root_cause_counts
 from dnslb.control.metrics.endpoint_availability import EndpointTally, EndpointTotals
 from dnslb.control.metrics.exposition import Family, Histogram, Kind
+from dnslb.control.metrics.servers import SERVERS_MAX, unavailable_servers
 from dnslb.model.current_time import Now
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.views.status import (
@@ -452,6 +453,12 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "Endpoints that the agents report as down, not counting those drained or forced down.",
         lambda s: {lb.name: lb.dead for lb in s.lbs},
         by=("lb",),
+    ),
+    _gauge(
+        "dnslb_server_unavailable",
+        f"1 for each of up to {SERVERS_MAX} servers whose state is down, drain or force-down.",
+        lambda s: unavailable_servers(s.status),
+        by=("server", "state"),
     ),
     _gauge(
         "dnslb_endpoint_up",
