@@ -114,6 +114,8 @@ def _listed_endpoints(balancer: Balancer) -> list[object]:
             table = {"monitor": url(name.check, internal_address(entry.server)), "address": host}
         if entry.priority:
             table["priority"] = entry.priority
+        if entry.site:
+            table["site"] = entry.site
         endpoints.append(table if len(table) > 1 else table["monitor"])
     return endpoints
 
@@ -131,7 +133,7 @@ def _write_targets_files(world: World, directory: Path) -> None:
             contents[balancer.name.label] = [
                 {
                     "targets": [url(balancer.name.check, entry.value)],
-                    "labels": {"priority": str(entry.priority)},
+                    "labels": {"priority": str(entry.priority), "site": entry.site},
                 }
                 for entry in balancer.listed
             ]

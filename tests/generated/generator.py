@@ -74,6 +74,7 @@ class _Generator:
         self.provider = self.pick({"bind": 4, "file": 2, "cloudflare": 2, "route53": 2})
         self.members = self.pick({1: 6, 3: 1})
         self.servers = list(range(1, self.pick(SERVER_COUNTS) + 1))
+        self.sites = self.pick({0: 4, 2: 2, 3: 1})
         self.leftover = ""
         if self.provider == "route53":
             self.leftover = self.pick({"": 3, "stale-id": 1, "subzone": 1})
@@ -103,6 +104,7 @@ class _Generator:
             journal=self.chance(0.3),
             transfers=self.provider != "bind" or self.chance(0.7),
             leftover=self.leftover,
+            sites=self.sites,
         )
 
     # ---------------------------------------------------------------------------------- names
@@ -165,6 +167,7 @@ class _Generator:
 
     def make_steps(self) -> Iterator[Step]:
         themes = THEMES | (CLUSTER_THEMES if self.members > 1 else {})
+        themes |= {"site_failure": 3} if self.sites else {}
         chosen = [self.pick(themes) for _ in range(3)]
         name = self.name()
         if self.chance(0.1):
@@ -205,6 +208,15 @@ class _Generator:
         yield Step("wait", wait=self.pick({None: 1, 8: 1}))
         for server in self.random.sample(servers, len(servers)):
             yield Step("recover", server, wait=self.pause_s())
+
+    def site_failure(self, name: Name) -> Iterator[Step]:
+        site = self.server(name) % self.sites
+        servers = [server for server in self.servers if server % self.sites == site]
+        how = self.pick({"refused": 1, "timeout": 1})
+        yield from (Step("fail", server, how=how, wait=0) for server in servers)
+        yield Step("wait")
+        yield from (Step("recover", server, wait=0) for server in servers)
+        yield Step("wait", wait=self.pause_s())
 
     def override(self, name: Name) -> Iterator[Step]:
         action = self.pick({"drain": 5, "force-down": 1, "force-up": 1, "pause": 1})

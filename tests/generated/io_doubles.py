@@ -20,7 +20,7 @@ from dnslb.sources.prober.checks.cname import TargetResolver
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.generated.scenario import internal_address, server_at
-from tests.generated.world import World
+from tests.generated.world import Entry, World
 
 SLOW_S = 0.3
 _FAILURES = {
@@ -172,8 +172,7 @@ class KubernetesApi:
                 objects[f"metadata.name={label}"] = {label: service}
             elif balancer.name.source == "nodes":
                 objects[f"pool={label}"] = {
-                    f"node-{entry.server}": _node(entry.server, entry.value, entry.is_cordoned)
-                    for entry in balancer.listed
+                    f"node-{entry.server}": _node(entry) for entry in balancer.listed
                 }
         if objects != self._versions[-1]:
             self._versions.append(objects)
@@ -185,8 +184,9 @@ class KubernetesApi:
         selected = self._versions[version].get(
             query.get("labelSelector") or query["fieldSelector"], {}
         )
+        stamp = {"resourceVersion": str(version)}
         return {
-            name: {"metadata": {"name": name, "resourceVersion": str(version)}, **content}
+            name: content | {"metadata": content.get("metadata", {}) | stamp | {"name": name}}
             for name, content in selected.items()
         }
 
@@ -216,12 +216,16 @@ class KubernetesApi:
         """Do nothing, because there is no connection."""
 
 
-def _node(server: int, address: str, is_cordoned: bool) -> dict[str, Any]:
+def _node(entry: Entry) -> dict[str, Any]:
     addresses = [
-        {"type": "InternalIP", "address": internal_address(server)},
-        {"type": "ExternalIP", "address": address},
+        {"type": "InternalIP", "address": internal_address(entry.server)},
+        {"type": "ExternalIP", "address": entry.value},
     ]
-    return {"spec": {"unschedulable": is_cordoned}, "status": {"addresses": addresses}}
+    return {
+        "metadata": {"labels": {"topology.kubernetes.io/zone": entry.site} if entry.site else {}},
+        "spec": {"unschedulable": entry.is_cordoned},
+        "status": {"addresses": addresses},
+    }
 
 
 class _Watch:

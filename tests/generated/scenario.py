@@ -16,6 +16,8 @@ FOREIGN = "203.0.113.7"
 """An address that no load balancer lists."""
 BARE_CHECKS = ("bare", "bare-path", "bare-options")
 HTTP_CHECKS = (*BARE_CHECKS, "http", "https")
+WITH_SITES = ("static", "table", "cname", "file", "nodes")
+"""The sources that can give each endpoint a site."""
 HOSTED = ("cloudflare", "route53")
 
 
@@ -94,6 +96,8 @@ class Scenario(_Terse):
     """Whether BIND allows zone transfers."""
     leftover: str = ""
     """At Route 53: stale-id (of a deleted zone) or subzone (an undelegated eu.example.org)."""
+    sites: int = 0
+    """The number of sites, to which the servers belong in turn."""
 
     @property
     def zones(self) -> list[str]:
@@ -105,6 +109,11 @@ class Scenario(_Terse):
 
     def address(self, server: int) -> str:
         return f"2001:db8::{server}" if server in self.ipv6 else f"192.0.2.{server}"
+
+    def site(self, name: Name, server: int) -> str:
+        """Return the site of a name's endpoint; "" if it has none."""
+        has_site = self.sites and name.source in WITH_SITES and name.check not in BARE_CHECKS
+        return f"site{server % self.sites}" if has_site else ""
 
     def value(self, name: Name, server: int) -> str:
         """Return what ``name`` publishes for a server."""

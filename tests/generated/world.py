@@ -31,6 +31,7 @@ class Entry:
     server: int
     value: str
     priority: int
+    site: str
     is_listed: bool = True
     listed_changed: float = LONG_AGO
     is_cordoned: bool = False
@@ -102,14 +103,17 @@ class World:
         balancer = self.balancers[name.fqdn] = Balancer(name, self.now())
         for priority, servers in enumerate((name.servers, name.standby)):
             for server in servers:
-                balancer.entries[server] = Entry(
-                    server, self.scenario.value(name, server), priority
-                )
+                balancer.entries[server] = self._entry(name, server, priority)
+
+    def _entry(self, name: Name, server: int, priority: int) -> Entry:
+        scenario = self.scenario
+        return Entry(server, scenario.value(name, server), priority, scenario.site(name, server))
 
     def set_listed(self, balancer: Balancer, server: int, priority: int | None) -> None:
         """Add a server to a name, or remove it if ``priority`` is None."""
-        value = self.scenario.value(balancer.name, server)
-        entry = balancer.entries.setdefault(server, Entry(server, value, priority or 0))
+        entry = balancer.entries.setdefault(
+            server, self._entry(balancer.name, server, priority or 0)
+        )
         entry.is_listed, entry.listed_changed = priority is not None, self.now()
         if priority is not None:
             entry.has_passed = entry.is_cordoned = False
