@@ -5,11 +5,12 @@ from __future__ import annotations
 from dnslb.control.metrics.servers import SERVERS_MAX, unavailable_servers
 from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.model.views.status import DownAddress, LoadBalancerView
-from tests.doubles.operations import WALL, lb, picture
+from tests.doubles.operations import WALL, ep, lb, picture
 
 
 def with_down(name: str, *addresses: str) -> LoadBalancerView:
-    return lb(name, down_addresses=tuple(DownAddress(one, "", 1, 0.0, False) for one in addresses))
+    down = tuple(DownAddress(one, "", 1, 0.0, False) for one in addresses)
+    return lb(name, ep("tcp://192.0.2.1:80"), down_addresses=down)
 
 
 def test_server_has_one_series_per_state_however_many_names_use_it() -> None:
