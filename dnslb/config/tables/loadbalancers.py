@@ -83,7 +83,7 @@ from dnslb.model.checks.monitor import HTTP_PROTOCOLS, PROTOCOLS, TCP_PROTOCOLS,
 from dnslb.model.checks.service_protocols import SERVICES, SMTP_GREETING_S, Service, service_of_url
 from dnslb.model.cname import CNAME
 from dnslb.model.names import MARKER_LABEL, of_closest_zone, plain_name, qualify_name, to_name
-from dnslb.net.system.file_io_timeouts import why_not_executable
+from dnslb.net.system.programs import why_not_executable
 
 ENDPOINTS_MAX = 20_000
 NAME_LENGTH_MAX = 1024

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import binascii
 import re
-import shutil
 from base64 import b64decode
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from functools import partial
 from urllib.parse import urlsplit
 
 from dnslb.config.syntax.errors import ProblemCollector, describe_found
@@ -27,7 +25,7 @@ from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
 from dnslb.errors import InvalidValue
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.net.local_address import is_loopback
-from dnslb.net.system.file_io_timeouts import call_with_timeout
+from dnslb.net.system.programs import why_not_executable
 
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
 """The signing key lengths that the Standard Webhooks specification allows."""
@@ -173,20 +171,12 @@ def _read_headers(
 
 
 def _check_command(config: NotifyConfig, origin: FromFile, findings: ProblemCollector) -> None:
-    """Warn if the notification command cannot be found.
+    """Warn if the notification command cannot be run.
 
     This is not an error, because failover must work even if notifications do not.
     """
-    program = config.command[0]
-    try:
-        if call_with_timeout(partial(shutil.which, program)) is None:
-            findings.warn(
-                origin.place("command"), f"program {program!r} was not found or is not executable"
-            )
-    except OSError as error:
-        findings.warn(
-            origin.place("command"), f"cannot look up program {program!r}: {error.strerror}"
-        )
+    if (why := why_not_executable(config.command[0])) is not None:
+        findings.warn(origin.place("command"), why)
 
 
 def _check_url(url: Secret, origin: FromFile, findings: ProblemCollector) -> None:

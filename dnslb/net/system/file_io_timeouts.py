@@ -74,18 +74,6 @@ def read_file(path: str | Path, bytes_max: int) -> bytes:
     return call_with_timeout(read)
 
 
-def why_not_executable(program: str) -> str | None:
-    """Return why ``program`` cannot be executed, or None if it can."""
-    try:
-        is_there = call_with_timeout(lambda: os.path.isfile(program))
-        may_run = is_there and call_with_timeout(lambda: os.access(program, os.X_OK))
-    except TimeoutError as error:
-        return f"{program!r} cannot be run: {error.strerror}"
-    if may_run:
-        return None
-    return f"{program!r} cannot be run: {'permission denied' if is_there else 'no such file'}"
-
-
 def check_can_create(directory: Path) -> None:
     """Raise the `OSError` that creating ``directory``, or a file in it, would raise.
 

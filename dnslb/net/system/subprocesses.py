@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import signal
 import subprocess
@@ -14,14 +15,18 @@ import trio
 
 from dnslb.model.sanitize_text import single_line
 
+log = logging.getLogger(__name__)
+
 OUTPUT_SHOWN_MAX = 300
 STDERR_BYTES_MAX = 4096
-STDERR_GRACE_S = 0.1
-"""How long to wait for the end of standard error, which a background process may keep open."""
+OUTPUT_GRACE_S = 0.1
+"""How long to wait for the rest of a command's output, which a background process may keep open."""
 START_S_MAX = 2.0
 KILLED_S_MAX = 5.0
 """How long to wait for a killed process. One that is stuck in the kernel is then abandoned."""
 _SAFE_ENV_VARIABLES = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
+_DISCARD_INPUT = ("/bin/sh", "-c", "command -v cat && exec 3<&0 && { cat <&3 & }")
+"""Reads its input to the end in the background, where the shell would replace descriptor 0."""
 
 
 class SubprocessResult(NamedTuple):
@@ -41,6 +46,8 @@ class CapturedOutput(NamedTuple):
     stdout: bytes
     stderr: bytes
     """The last `STDERR_BYTES_MAX` bytes of standard error."""
+    is_left_open: bool = False
+    """Whether it exited with 0, but a background process kept its output open until the timeout."""
 
 
 def without_secrets(environ: Mapping[str, str]) -> dict[str, str]:
@@ -71,41 +78,87 @@ async def run_command(
 
 
 async def capture_command(
-    arguments: Sequence[str], timeout_s: float, bytes_max: int, environment: Mapping[str, str]
+    arguments: Sequence[str],
+    timeout_s: float,
+    bytes_max: int,
+    environment: Mapping[str, str],
+    *,
+    needs_all_output: bool = True,
 ) -> CapturedOutput:
     """Run a command without input, and return its output.
 
-    Its process group is killed on failure, timeout or cancellation, and once it has printed more
-    than ``bytes_max`` bytes. Raises `OSError` if it cannot be started.
+    It has succeeded once it has exited with 0 and, with ``needs_all_output``, its standard output
+    has ended. Its children then keep running, and their further output is discarded. Otherwise its
+    process group is killed: on failure, timeout or cancellation, and once it has printed more than
+    ``bytes_max`` bytes. Raises `OSError` if it cannot be started.
     """
     await trio.lowlevel.checkpoint()  # The start is shielded, so do not begin it when cancelled.
     pipe = subprocess.PIPE
     process = await _start(arguments, environment, subprocess.DEVNULL, pipe, pipe)
     assert process.stdout is not None
     assert process.stderr is not None
-    stdout, stderr, code = bytearray(), bytearray(), None
+    stdout, stderr = _Pipe(process.stdout), _Pipe(process.stderr)
     try:
         async with trio.open_nursery() as nursery:
-            nursery.cancel_scope.relative_deadline = timeout_s
-            nursery.start_soon(_keep_tail, process.stderr, stderr)
-            while len(stdout) <= bytes_max and (data := await process.stdout.receive_some()):
-                stdout += data
-            if len(stdout) <= bytes_max:
-                code = await process.wait()
-            nursery.cancel_scope.relative_deadline = STDERR_GRACE_S
+            limit = nursery.cancel_scope
+            limit.relative_deadline = timeout_s
+            nursery.start_soon(stdout.read_up_to, bytes_max, limit)
+            nursery.start_soon(stderr.keep_tail)
+            if await process.wait() == 0 and needs_all_output:
+                await stdout.ended.wait()
+            limit.relative_deadline = OUTPUT_GRACE_S
     finally:
+        code = process.poll()
+        is_left_open = code == 0 and needs_all_output and not stdout.ended.is_set()
+        if is_left_open:
+            code = None
         if code != 0:
             await _kill(process)
         with trio.CancelScope(shield=True):
-            await process.stdout.aclose()
-            await process.stderr.aclose()
-    return CapturedOutput(code, bytes(stdout), bytes(stderr))
+            for one in (stdout, stderr):
+                await one.close(keeps_writers=code == 0)
+    return CapturedOutput(code, bytes(stdout.data), bytes(stderr.data), is_left_open)
 
 
-async def _keep_tail(stream: trio.abc.ReceiveStream, tail: bytearray) -> None:
-    async for data in stream:
-        tail += data
-        del tail[:-STDERR_BYTES_MAX]
+class _Pipe:
+    """One output stream of a command, and what has been read from it."""
+
+    def __init__(self, stream: trio.abc.ReceiveStream) -> None:
+        assert isinstance(stream, trio.lowlevel.FdStream)
+        self._stream = stream
+        self.data = bytearray()
+        self.ended = trio.Event()
+
+    async def read_up_to(self, bytes_max: int, on_excess: trio.CancelScope) -> None:
+        async for data in self._stream:
+            self.data += data
+            if len(self.data) > bytes_max:
+                on_excess.cancel()
+                return
+        self.ended.set()
+
+    async def keep_tail(self) -> None:
+        async for data in self._stream:
+            self.data += data
+            del self.data[:-STDERR_BYTES_MAX]
+        self.ended.set()
+
+    async def close(self, *, keeps_writers: bool) -> None:
+        """Close the pipe. With ``keeps_writers``, leave a reader behind if it is still in use.
+
+        A process that writes to a pipe without a reader is killed by SIGPIPE. The reader is a
+        process of its own, because the writer may outlive this one. It exits with the last writer.
+        """
+        if keeps_writers and not self.ended.is_set():
+            os.set_blocking(self._stream.fileno(), True)
+            try:
+                null, path = subprocess.DEVNULL, {"PATH": os.defpath}
+                shell = await _start(_DISCARD_INPUT, path, self._stream.fileno(), null, null)
+                if await _wait_ended(shell, START_S_MAX, 0.0) != 0:
+                    raise OSError("cannot run cat")
+            except OSError as error:
+                log.warning("a command's background process can no longer write output: %s", error)
+        await self._stream.aclose()
 
 
 async def _start(

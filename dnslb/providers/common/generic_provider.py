@@ -110,6 +110,17 @@ class CountingSession(Protocol):
     """The number of API calls made so far for reading zones and for dry-running edits."""
 
 
+@runtime_checkable
+class ExplainingSession(Protocol):
+    """A `ServiceSession` that may know why an edit that it accepted was not applied."""
+
+    def check_applied(self, after: ZoneSnapshot) -> None:
+        """Raise `ProviderError` if the session can explain why ``after`` lacks one of its edits.
+
+        This is called only if the zone, as read back after `change`, does not confirm the write.
+        """
+
+
 class DnsService(Protocol):
     """The interface to a DNS service's API: lists its zones and opens sessions."""
 
@@ -411,7 +422,13 @@ class ZoneSession:
             raise OutcomeUnknown(
                 f"{self._service.name} accepted {write.what}, but reading it back failed: {error}"
             ) from error
-        return replace(write.confirm(after), attributes=_edited_attributes(compared, after))
+        try:
+            receipt = write.confirm(after)
+        except ProviderError:
+            if isinstance(self._session, ExplainingSession):
+                self._session.check_applied(after)
+            raise
+        return replace(receipt, attributes=_edited_attributes(compared, after))
 
     def _reject_unexpected_empty_zone(self, zone: str, total: int) -> None:
         """Raise `ProviderTemporary` if a zone that used to have records now reads as empty.

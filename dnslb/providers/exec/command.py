@@ -6,8 +6,11 @@ import os
 import shlex
 from collections.abc import Callable, Collection, Iterable, Sequence
 
+import trio
+
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, bounded_message
+from dnslb.net.system.programs import why_not_executable
 from dnslb.net.system.subprocesses import (
     STDERR_BYTES_MAX,
     CapturedOutput,
@@ -44,6 +47,7 @@ class DnsCommand:
     async def run(self, arguments: Sequence[str]) -> CapturedOutput:
         """Run the command with ``arguments``. Cancelling the call kills its process group.
 
+        A ``set`` has finished once it exits with 0, even if its children keep its output open.
         Raises `ProviderRefusal` if the command was not started.
         """
         for argument in arguments:
@@ -56,27 +60,40 @@ class DnsCommand:
                 f"exec-environment lists {', '.join(unset)}, which dnslb's environment lacks"
             )
         environment = without_secrets(os.environ) | {n: os.environ[n] for n in self._variables}
+        words, is_set = [*self._words, *arguments], "set" in arguments[:1]
         try:
             return await capture_command(
-                [*self._words, *arguments], CALL_S_MAX, OUTPUT_BYTES_MAX, environment
+                words, CALL_S_MAX, OUTPUT_BYTES_MAX, environment, needs_all_output=not is_set
             )
         except OSError as error:
-            raise ProviderRefusal(
-                self.scrub(f"cannot run exec-command {self._words[0]}: {error.strerror or error}")
-            ) from error
+            why = await trio.to_thread.run_sync(
+                why_not_executable, words[0], abandon_on_cancel=True
+            )
+            why = why or f"{words[0]!r} cannot be run: {error.strerror or error}"
+            raise ProviderRefusal(self.scrub(f"exec-command {why}")) from error
 
     def failure(self, kind: type[ProviderError], call: str, ended: CapturedOutput) -> ProviderError:
-        """Return the error for a ``call`` that did not exit with 0, with its last error output."""
+        """Return the error for a ``call`` that did not succeed, with the end of its output."""
         if len(ended.stdout) > OUTPUT_BYTES_MAX:
             how = f"printed more than {OUTPUT_BYTES_MAX >> 20} MiB"
+        elif ended.is_left_open:
+            how = f"exited with 0, but a child process kept its output open for {CALL_S_MAX:g} s"
         elif ended.code is None:
             how = f"did not finish within {CALL_S_MAX:g} s"
         elif ended.code < 0:
             how = f"was killed by signal {-ended.code}"
         else:
             how = f"exited with {ended.code}"
-        # Scrub first: shortening the text could leave a part of a secret unrecognized.
-        is_cut = len(ended.stderr) == STDERR_BYTES_MAX
-        text = self.scrub(ended.stderr.decode(errors="replace"), is_cut=is_cut)
-        tail = bounded_message(text.rstrip()[-MESSAGE_LENGTH_MAX:])
-        return kind(f"exec-command '{call}' {how}{tail and f': {tail}'}")
+        return kind(f"exec-command '{call}' {how}{self.quote(ended)}")
+
+    def quote(self, ended: CapturedOutput) -> str:
+        """Return ": " and the end of both output streams, without secrets; "" if they are empty."""
+        # Output that was cut off at the limit may end in the middle of a secret.
+        stdout = b"" if len(ended.stdout) > OUTPUT_BYTES_MAX else ended.stdout[-STDERR_BYTES_MAX:]
+        texts = (self._decode(ended.stderr), self._decode(stdout))
+        tails = [bounded_message(text.rstrip()[-MESSAGE_LENGTH_MAX:]) for text in texts]
+        return f": {'; '.join(filter(None, tails))}" if any(tails) else ""
+
+    def _decode(self, tail: bytes) -> str:
+        # Scrub before shortening, which could leave a part of a secret unrecognized.
+        return self.scrub(tail.decode(errors="replace"), is_cut=len(tail) == STDERR_BYTES_MAX)

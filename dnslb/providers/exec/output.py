@@ -35,6 +35,17 @@ def parse_records(output: bytes, zone: str, scrub: Callable[[str], str]) -> list
     return records
 
 
+def without_records(output: bytes, zone: str) -> bytes:
+    """Return the lines of ``output`` that are not records of ``zone``, such as an error message."""
+    others = []
+    for line in output.split(b"\n"):
+        try:
+            _parse_line(line.decode(errors="replace").strip(), zone)
+        except InvalidValue:
+            others.append(line)
+    return b"\n".join(others)
+
+
 def _parse_line(line: str, zone: str) -> ServiceRecord:
     if (found := _LINE.fullmatch(line)) is None:
         raise InvalidValue("expected NAME TTL TYPE VALUE")

@@ -8,7 +8,8 @@ contract.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
@@ -24,9 +25,9 @@ from dnslb.model.dns.wildcards import find_wildcards, wildcards_above
 from dnslb.model.names import marker_name
 from dnslb.net.clock import Clock
 from dnslb.providers.common.generic_provider import AsyncCache, ServiceProvider
-from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
-from dnslb.providers.exec.command import CALL_S_MAX, DnsCommand
-from dnslb.providers.exec.output import parse_records
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents, ZoneSnapshot
+from dnslb.providers.exec.command import CALL_S_MAX, OUTPUT_BYTES_MAX, DnsCommand
+from dnslb.providers.exec.output import parse_records, without_records
 
 BATCH_MAX = 10
 """The maximum number of changes per write. Each is one call, and all share the write timeout."""
@@ -66,23 +67,24 @@ class ExecService:
             return zones
 
         self.zones = AsyncCache(configured)
+        self._session = partial(ExecSession, command, zones, ownership)
         # Separate limits, so that a failover does not wait for the routine reads of other zones.
-        self._reading, self._writing = (
-            ExecSession(command, zones, ownership, trio.Semaphore(AT_ONCE_MAX)) for _ in range(2)
-        )
+        self._reading, self._writing = trio.Semaphore(AT_ONCE_MAX), trio.Semaphore(AT_ONCE_MAX)
 
     def session(self, purpose: str = "") -> ExecSession:
-        return self._writing if purpose else self._reading
+        return self._session(self._writing if purpose else self._reading)
 
 
 @dataclass(frozen=True, slots=True)
 class ExecSession:
-    """Implements `generic_provider.ServiceSession`; it has no state of its own."""
+    """Implements `generic_provider.ServiceSession` and `generic_provider.ExplainingSession`."""
 
     command: DnsCommand
     zones: Collection[str]
     ownership: bool
     slots: trio.Semaphore
+    accepted: list[tuple[RRsetEdit, str]] = field(default_factory=list)
+    """Each edit whose ``set`` exited with 0, and the quote of its output."""
 
     async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
         if zone not in self.zones:
@@ -104,6 +106,8 @@ class ExecSession:
         async with self.slots:
             ended = await self.command.run(["get", zone, *names])
         if ended.code != 0:
+            if len(ended.stdout) <= OUTPUT_BYTES_MAX:
+                ended = ended._replace(stdout=without_records(ended.stdout, zone))
             raise self.command.failure(ProviderTemporary, f"get {zone}", ended)
         try:
             records = parse_records(ended.stdout, zone, self.command.scrub)
@@ -128,25 +132,36 @@ class ExecSession:
             async with self.slots:
                 ttl = edit.ttl if edit.values else 0
                 ended = await self.command.run(["set", zone, name, rtype, str(ttl), *edit.values])
-            if ended.code != 0:
+            if ended.code == 0:
+                self.accepted.append((edit, self.command.quote(ended)))
+            else:
                 call = f"set {zone} {name} {rtype}"
-                failures[name] = self.command.failure(OutcomeUnknown, call, ended)
+                failure = self.command.failure(OutcomeUnknown, call, ended)
+                failures[name] = OutcomeUnknown(f"{failure}{_marker_advice(zone, edit)}")
             if ended.code is None:
                 break
-        if (failure := failures.get(marker_name(zone))) is not None:
-            raise OutcomeUnknown(f"{failure}; {_WITHOUT_TXT}")
         if failures:
             raise next(iter(failures.values()))
-        if any(edit.key.name == marker_name(zone) and edit.values for edit in edits):
-            await self._check_marker_stored(zone)
 
-    async def _check_marker_stored(self, zone: str) -> None:
-        """Raise if the command dropped the marker; otherwise another writer would be blamed."""
-        if not await self._get(zone, [marker_name(zone)]):
-            raise OutcomeUnknown(
-                f"exec-command accepted the ownership marker of {zone}, but 'get' does not return "
-                f"it; {_WITHOUT_TXT}"
-            )
+    def check_applied(self, after: ZoneSnapshot) -> None:
+        """Raise if a ``set`` that exited with 0 failed; otherwise another writer would be blamed.
+
+        If it printed nothing, a value that is neither old nor new does point to another writer.
+        """
+        for edit, quote in self.accepted:
+            stored = {record.value for record in after.edit(edit.key, 0, ()).present}
+            known = {*edit.values, *(record.value for record in edit.present)}
+            if stored != set(edit.values) and (quote or stored <= known):
+                raise OutcomeUnknown(
+                    f"exec-command 'set {after.zone} {edit.key.name} {edit.key.rtype}' exited "
+                    f"with 0, but 'get' does not return the change{quote}"
+                    f"{_marker_advice(after.zone, edit)}"
+                )
 
     async def aclose(self) -> None:
         await trio.lowlevel.checkpoint()
+
+
+def _marker_advice(zone: str, edit: RRsetEdit) -> str:
+    """Return the advice for a failed ``edit`` if it was to create the ownership marker, else ""."""
+    return f"; {_WITHOUT_TXT}" if edit.key.name == marker_name(zone) and not edit.present else ""

@@ -109,7 +109,7 @@ def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
     [
         (
             'command = "/nowhere/x y"',
-            "notify.command: program '/nowhere/x' was not found or is not executable",
+            "notify.command: '/nowhere/x' cannot be run: no such file",
         ),
         (
             f'command = "sh"\nwebhook-secret = "{KEY}"',

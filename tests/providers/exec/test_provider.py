@@ -4,15 +4,24 @@ from __future__ import annotations
 
 import os
 import shlex
+import subprocess
+import sys
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 import trio
 
+from dnslb.cli.check import main as check
 from dnslb.config.config import Config
 from dnslb.daemon.factory import make_provider_bundle
-from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.errors import (
+    OutcomeUnknown,
+    ProviderConflict,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
 from dnslb.model.dns.records import RRsetKey
 from dnslb.net.clock import Clock
 from dnslb.providers.exec import command as command_module, provider as provider_module
@@ -74,6 +83,8 @@ async def test_malformed_line_fails_the_whole_read(line: str) -> None:
     ("script", "message"),
     [
         ("echo no route >&2; exit 3", "exited with 3: no route$"),
+        ("echo HTTP 403 BAD token; exit 3", "exited with 3: HTTP 403 BAD token$"),
+        ("sleep 600 & exit 3", "exited with 3$"),
         ("kill -9 $$", "was killed by signal 9$"),
         ("head -c 5000000 /dev/zero", "printed more than 4 MiB"),
     ],
@@ -89,8 +100,27 @@ async def test_hung_command_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
         await running("sleep 60").read(ZONE, ONLY_WWW)
 
 
+async def test_get_fails_if_a_child_keeps_its_output_open() -> None:
+    """The child could still print records, so the read is incomplete."""
+    command = DnsCommand(shell("sleep 600 & exit 0"))
+    for limit_s in (0.2, 10.0):  # On a busy machine, the shell may need the longer one to exit.
+        with patch.object(command_module, "CALL_S_MAX", limit_s):
+            if (ended := await command.run(["get"])).is_left_open:
+                break
+    failure = command.failure(ProviderTemporary, "get", ended)
+    assert ended.code is None
+    assert "exited with 0, but a child process kept its output open" in str(failure)
+
+
+async def test_get_waits_for_the_output_of_its_children() -> None:
+    reading = await running(f"(sleep 0.3; echo {WWW} 60 A 192.0.2.1) &").read(ZONE, ONLY_WWW)
+    assert list(reading.rrsets.values()) == [rrset(WWW, "192.0.2.1")]
+
+
 async def test_missing_program_is_a_refusal() -> None:
-    with pytest.raises(ProviderRefusal, match="cannot run exec-command /no/such: No such file"):
+    with pytest.raises(
+        ProviderRefusal, match="exec-command '/no/such' cannot be run: no such file"
+    ):
         await ExecProvider(DnsCommand("/no/such x"), [ZONE], "x").read(ZONE, ONLY_WWW)
 
 
@@ -131,6 +161,46 @@ async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_p
     assert file.read_text() == f"192.0.2.1 {WWW}\n192.0.2.30 {NEW} # 60\n"
 
 
+@pytest.mark.parametrize(
+    ("script", "message"),
+    [
+        ("echo bad token; exit 1", "exited with 1: bad token$"),
+        ("echo bad token; echo warning >&2; exit 1", "exited with 1: warning; bad token$"),
+        ("echo REFUSED >&2", "exited with 0, but 'get' does not return the change: REFUSED$"),
+        ("echo REFUSED", "exited with 0, but 'get' does not return the change: REFUSED$"),
+        ("true", "exited with 0, but 'get' does not return the change$"),
+    ],
+)
+async def test_failed_set_is_quoted(tmp_path: Path, script: str, message: str) -> None:
+    """The other name is written, which must not look like the work of another writer."""
+    before = f'if [ "$1 $3" = "set {WWW}" ]; then {script}; exit; fi; [ $1 = get ] || echo done'
+    wanted = {one.key: one for one in (rrset(NEW, "192.0.2.30"), rrset(WWW, "192.0.2.1"))}
+    with pytest.raises(OutcomeUnknown, match=f"'set {ZONE} {WWW} A' {message}"):
+        await write(hosts(tmp_path / "hosts", before=before), wanted, NAMES)
+
+
+async def test_value_of_another_writer_in_the_read_back_is_a_conflict(tmp_path: Path) -> None:
+    provider = hosts(tmp_path / "hosts", before='[ "$1" = get ] || set -- "$@" 192.0.2.200')
+    new = rrset(WWW, "192.0.2.1")
+    with pytest.raises(ProviderConflict, match="another writer"):
+        await write(provider, {new.key: new}, NAMES)
+
+
+def test_server_that_a_set_starts_keeps_its_output_after_dnslb_has_exited(tmp_path: Path) -> None:
+    """``dnslb check provider --canary`` exits right after its last ``set``."""
+    os.mkfifo(go := tmp_path / "go")
+    os.mkfifo(done := tmp_path / "done")
+    chatter = "head -c 1000000 /dev/zero"  # more than a pipe holds
+    server = f"(read _ <{go}; {chatter} && {chatter} >&2; echo $? >{done}) &"
+    code = """if True:
+        import sys, trio
+        from dnslb.providers.exec.command import DnsCommand
+        sys.exit(trio.run(DnsCommand(sys.argv[1]).run, ["set"]).code != 0)"""
+    subprocess.run([sys.executable, "-c", code, shell(server)], check=True)
+    go.write_text("\n")
+    assert done.read_text() == "0\n"
+
+
 async def test_argument_that_looks_like_an_option_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ProviderRefusal, match="'-rf' for an option"):
         await DnsCommand(shell(f"touch {tmp_path}/ran")).run(["set", ZONE, "-rf"])
@@ -150,7 +220,7 @@ async def test_cancellation_kills_the_command_and_its_children(tmp_path: Path) -
     os.mkfifo(fifo := tmp_path / "fifo")
     # The child holds the only other end, so the end of this stream shows that it is gone.
     reader = os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)
-    command = DnsCommand(shell(f"(echo started >&3; sleep 600) 3>{fifo} & exit 0"))
+    command = DnsCommand(shell(f"(echo started >&3; sleep 600) 3>{fifo} & wait"))
     async with trio.lowlevel.FdStream(reader) as stream:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(command.run, ["set"])
@@ -207,8 +277,10 @@ async def test_only_named_variables_are_passed(monkeypatch: pytest.MonkeyPatch) 
         'printf "%190s$TOKEN" x | tr " " x',
         'printf "$TOKEN%190s" x | tr " " x >&2; exit 1',
         'printf "$TOKEN%4085s" "" >&2; exit 1',
+        'echo "bad token $TOKEN"; exit 1',
+        'printf "$TOKEN%4085s" ""; exit 1',
     ],
-    ids=["stderr", "stdout", "cut line", "cut message", "cut buffer"],
+    ids=["stderr", "stdout", "cut line", "cut message", "cut buffer", "failure", "cut failure"],
 )
 async def test_errors_contain_no_part_of_a_passed_secret(
     loader: Loader, monkeypatch: pytest.MonkeyPatch, script: str
@@ -216,6 +288,14 @@ async def test_errors_contain_no_part_of_a_passed_secret(
     monkeypatch.setenv("TOKEN", "QZJQZJQZJ-QZJQZJQZJ")
     argv = [*MINIMAL, "--exec-command", shell(script), "--exec-environment", "TOKEN"]
     assert "QZJ" not in await read_error(loader.load(SETTINGS, argv))
+
+
+async def test_output_of_an_ineffective_set_is_masked() -> None:
+    command = DnsCommand(shell('[ "$1" = get ] || echo bad key QZJQZJ'), (), lambda: ["QZJQZJ"])
+    fence = ExecProvider(command, [ZONE], TOKEN.owner_id).fence
+    assert fence is not None
+    with pytest.raises(OutcomeUnknown, match=r"the change: bad key \*\*\*; if the server cannot"):
+        await fence.take(ZONE, TOKEN)
 
 
 async def test_errors_contain_no_secret_of_another_provider(loader: Loader) -> None:
@@ -245,6 +325,38 @@ def test_cluster_must_confirm_that_members_reach_the_same_data(loader: Loader) -
     (problem,) = loader.problems(SETTINGS, argv)
     assert "reach the same DNS data with exec-command; set exec-shared" in problem
     assert loader.problems(f"{SETTINGS}exec-shared = true", argv) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "mode", "why"),
+    [
+        (None, 0, "no such file"),
+        ("#!/bin/sh\n", 0o644, "permission denied"),
+        ("#!/no/python -u\n", 0o755, "its interpreter '/no/python': no such file"),
+        ("#!/usr/bin/env no-python\n", 0o755, "its interpreter 'no-python': not found in PATH"),
+        ("#!/usr/bin/env -S no-sh -e\n", 0o755, "its interpreter 'no-sh': not found in PATH"),
+        ("#!/bin/sh\r\n", 0o755, "its first line ends in CRLF"),
+        ("#!/usr/bin/env sh\r\n", 0o755, "its first line ends in CRLF"),
+        ("echo\n", 0o755, "it does not start with #!"),
+    ],
+)
+def test_check_names_why_the_command_cannot_be_run(
+    loader: Loader, capsys: pytest.CaptureFixture[str], text: str | None, mode: int, why: str
+) -> None:
+    script = loader.directory / "script"
+    if text is not None:
+        script.write_bytes(text.encode())
+        script.chmod(mode)
+    loader.file.write_text(SETTINGS.replace('command = "x"', f'command = "{script} argument"'))
+    argv = [*MINIMAL, "--config", str(loader.file), "--state-dir", str(loader.directory)]
+    check.run([*argv, "--control-socket", str(loader.directory / "s"), "--offline"], {})
+    assert f"exec-command: '{script}' cannot be run: {why}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["sh -c x", str(HOSTS), str(HOSTS.with_name("lexicon"))])
+def test_command_that_can_be_run_gets_no_warning(loader: Loader, command: str) -> None:
+    warnings = loader.warnings(SETTINGS, [*MINIMAL, "--exec-command", command])
+    assert not [one for one in warnings if "cannot be run" in one]
 
 
 def test_empty_list_of_zones_is_an_error(loader: Loader) -> None:

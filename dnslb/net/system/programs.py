@@ -1,0 +1,57 @@
+"""Finds out why a program cannot be started, without running it.
+
+The system's own error often misleads: for a script whose interpreter is missing, or whose first
+line ends in CRLF, it says that the script does not exist.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from functools import partial
+
+from dnslb.net.system.file_io_timeouts import call_with_timeout
+
+_HEADER_BYTES_MAX = 256
+"""How much of a file Linux reads to find its interpreter."""
+
+
+def why_not_executable(program: str) -> str | None:
+    """Return why ``program``, a path or a name in ``PATH``, cannot be run; None if it can."""
+    try:
+        why = call_with_timeout(partial(_problem, program))
+    except OSError as error:
+        why = error.strerror
+    return why and f"{program!r} cannot be run: {why}"
+
+
+def _problem(program: str) -> str | None:
+    if (path := shutil.which(program)) is None:
+        return _why_not_found(program)
+    if not os.access(path, os.R_OK):
+        return None  # A binary needs only the execute permission.
+    with open(path, "rb") as file:
+        header = file.read(_HEADER_BYTES_MAX)
+    if not header.startswith(b"#!"):
+        return None if b"\0" in header else "it does not start with #! and an interpreter"
+    line = header[2:].partition(b"\n")[0]
+    if line.endswith(b"\r"):
+        return "its first line ends in CRLF; convert the file to Unix line endings"
+    words = [word for word in os.fsdecode(line).split() if word != "-S"]
+    # `env` looks up the real interpreter, unless an option or a variable comes first.
+    is_env = len(words) > 1 and os.path.basename(words[0]) == "env"
+    is_looked_up = is_env and not words[1].startswith("-") and "=" not in words[1]
+    for interpreter in words[: 2 if is_looked_up else 1]:
+        if shutil.which(interpreter) is None:
+            return f"its interpreter {interpreter!r}: {_why_not_found(interpreter)}"
+    return None
+
+
+def _why_not_found(program: str) -> str:
+    if "/" not in program:
+        return "not found in PATH"
+    try:
+        os.stat(program)
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return "no such file"
+    return "it is a directory" if os.path.isdir(program) else "permission denied"
