@@ -98,15 +98,12 @@ class AgentState:
     """Whether the agent may be losing its network, because none of its anchors is both up and
     passing its latest check.
     """
-    did_anchors_recover: bool = False
-    """Whether the agent's anchors had only just recovered when it cast the "down" votes that are
-    still unconfirmed.
+    recovering_until_mono: float = float("-inf")
+    """Until when the agent's anchors count as having only just recovered."""
+    unconfirmed: dict[float, int] = field(default_factory=dict)
+    """The "down" votes that may wait for the next check of the anchors, as a bitmask of monitors
+    for each deadline. Later failures never move a vote's deadline.
     """
-    confirmed_votes: bytes = b""
-    """The agent's earlier votes, from before it cast the "down" votes that are still
-    unconfirmed.
-    """
-    unconfirmed_until_mono: float = float("-inf")
     failures: FirstFailures = field(default_factory=FirstFailures)
 
     @property
@@ -201,7 +198,7 @@ class AgentTracker:
         self._age_s_max = settings.report_max_age_s
         if settings.monitors != self._monitors:
             for agent in self.by_name.values():
-                agent.unconfirmed_until_mono = float("-inf")
+                agent.unconfirmed = {}
         self._monitors = settings.monitors
         self._anchors = tuple(self._monitors.index_of[anchor] for anchor in settings.anchors)
         self._anchors_checked_s = max(
@@ -287,6 +284,8 @@ class AgentTracker:
         self._refreshed_mono = now.mono
         votes: list[bytes] = []
         for name, agent in self.by_name.items():
+            for at in [at for at in agent.unconfirmed if at <= now.mono]:
+                del agent.unconfirmed[at]
             fresh = (
                 agent.report is not None and now.mono < agent.until_mono and not agent.is_isolated
             )
@@ -296,9 +295,10 @@ class AgentTracker:
             if fresh:
                 votes.append(self.votes_of(agent))
         self._mark_suspects()
-        if any(a.fresh and now.mono < a.unconfirmed_until_mono for a in self.by_name.values()):
-            return self._votes_without_unconfirmed(now)
-        return votes
+        return self._votes_without_unconfirmed(now) if self._has_unconfirmed() else votes
+
+    def _has_unconfirmed(self) -> bool:
+        return any(agent.fresh and agent.unconfirmed for agent in self.by_name.values())
 
     def _mark_unconfirmed_failures(
         self, agent: AgentState, before: bytes | None, now_mono: float
@@ -314,13 +314,13 @@ class AgentTracker:
         anchor.
         """
         until_mono = now_mono + self._anchors_checked_s
+        down = _to_bitmask(self.votes_of(agent), _IS_DOWN)
         if before is None:
-            agent.confirmed_votes, agent.did_anchors_recover = bytes(len(self._monitors)), True
-            agent.unconfirmed_until_mono = until_mono
-        elif _to_bitmask(self.votes_of(agent), _IS_DOWN) & ~_to_bitmask(before, _IS_DOWN):
-            if now_mono >= agent.unconfirmed_until_mono:
-                agent.confirmed_votes, agent.did_anchors_recover = before, False
-            agent.unconfirmed_until_mono = until_mono
+            agent.recovering_until_mono, agent.unconfirmed = until_mono, {}
+        waiting = {at: votes & down for at, votes in agent.unconfirmed.items()}
+        new = down & ~_to_bitmask(before or b"", _IS_DOWN)
+        waiting[until_mono] = waiting.get(until_mono, 0) | new
+        agent.unconfirmed = {at: votes for at, votes in waiting.items() if votes}
 
     def _votes_without_unconfirmed(self, now: Now) -> list[bytes]:
         """Return the votes of all agents with a current report, with doubtful "down" votes set to
@@ -334,14 +334,9 @@ class AgentTracker:
         ups = reduce(or_, (_to_bitmask(agent.votes, _IS_UP) for agent in fresh), 0)
         votes = []
         for agent in fresh:
-            unconfirmed = 0
-            if now.mono < agent.unconfirmed_until_mono:
-                new = _to_bitmask(agent.votes, _IS_DOWN) & ~_to_bitmask(
-                    agent.confirmed_votes, _IS_DOWN
-                )
-                unconfirmed = (
-                    new if agent.are_anchors_failing or agent.did_anchors_recover else new & ups
-                )
+            unconfirmed = reduce(or_, agent.unconfirmed.values(), 0)
+            if not (agent.are_anchors_failing or now.mono < agent.recovering_until_mono):
+                unconfirmed &= ups
             number = int.from_bytes(agent.votes) ^ unconfirmed * (DOWN ^ UNKNOWN)
             votes.append(number.to_bytes(len(agent.votes)))
         return votes
@@ -412,7 +407,8 @@ class AgentTracker:
         because it has had time to recheck its anchors.
         """
         fresh = [agent for agent in self.by_name.values() if agent.fresh]
-        confirmations = [agent.unconfirmed_until_mono for agent in fresh]
+        confirmations = [at for agent in fresh for at in agent.unconfirmed]
+        confirmations += [agent.recovering_until_mono for agent in fresh if agent.unconfirmed]
         pending = [at for at in confirmations if at > self._refreshed_mono]
         return min([*(agent.until_mono for agent in fresh), *pending], default=None)
 
@@ -420,6 +416,12 @@ class AgentTracker:
         """Tally the ``votes`` that `refresh` returned into a majority state for each monitor."""
         counted = count_votes(votes, len(self._monitors), len(self.by_name))
         return replace(counted, details=self.details())
+
+    def count_as_cast(self, counted: VoteCount) -> VoteCount:
+        """Return the tally ``counted``, but with the "down" votes that wait for the anchors."""
+        if not self._has_unconfirmed():
+            return counted
+        return self.count(agent.votes for agent in self.by_name.values() if agent.fresh)
 
     def details(self) -> VoteDetails:
         """Return an immutable snapshot of the fresh agents' votes and reports."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import cycle
+
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged
@@ -121,6 +123,55 @@ def test_endpoints_failing_before_and_recovering_after_anchors_are_not_withdrawn
         world.wait(1)
     assert world.kinds() == []
     assert len(world.applied) == 1  # nothing has left since the beginning
+
+
+@pytest.mark.parametrize("is_disputed", [False, True])
+def test_later_failures_do_not_renew_the_wait_for_the_anchors(is_disputed: bool) -> None:
+    """Rule 4.2 of `safety.md`: after a start, and while another agent sees the endpoints up."""
+    world = World(with_anchors(*ANCHORS)).start()
+    world.publish("www.example.org", *ENDPOINTS)
+    world.vote_all("up")
+    world.wait(30 if is_disputed else 0)
+    agents, began = ("a1", "a2") if is_disputed else ("a1", "a2", "a3"), world.now.mono
+    (anchor, _) = world.settings.anchors
+    wait_s = anchor.interval_s + anchor.fall * anchor.timeout_s + 1
+    restarting = cycle(("down", "up"))
+    while world.now.mono < began + wait_s:
+        assert ENDPOINTS[0] in world.dns("www.example.org")
+        votes = {ENDPOINTS[0]: "down", ENDPOINTS[1]: next(restarting)}
+        for agent in agents:
+            world.vote(agent, votes)
+        world.wait(0.5)
+    assert world.dns("www.example.org") == ENDPOINTS[1:]
+
+
+def test_each_failure_waits_for_its_own_check_of_the_anchors(world) -> None:
+    """Rule 4.2 of `safety.md`."""
+    (anchor, _) = world.settings.anchors
+    for address in ENDPOINTS[:2]:
+        for agent in ("a1", "a2"):
+            world.vote(agent, {address: "down"})
+        world.wait(1)
+    world.wait(anchor.interval_s + anchor.fall * anchor.timeout_s - 0.5)
+    assert world.dns("www.example.org") == ENDPOINTS[1:]
+    world.wait(1)
+    assert world.dns("www.example.org") == ENDPOINTS[2:]
+
+
+def test_watchdog_does_not_wait_for_slow_anchors() -> None:
+    anchors = (Monitor("tcp", ANCHORS[0], 53, interval_s=60),)
+    world = World(settings(balancer("www.example.org", *ENDPOINTS), anchors=anchors)).start()
+    world.vote_all("up")
+    world.wait(90)
+    for agent in ("a1", "a2"):
+        world.vote(agent, {ENDPOINTS[0]: "down"})
+    world.wait(30.1)
+    (row,) = (row for row in world.status.attention if row.kind == "failover-blocked")
+    assert row.sentence.startswith(f"{ENDPOINTS[0]} is down but not withdrawn")
+    assert row.sentence.endswith("once the agents have checked the anchors again")
+    world.wait(60)
+    assert world.dns("www.example.org") == ENDPOINTS[1:]
+    assert "failover-blocked" not in world.kinds()
 
 
 def test_anchors_are_not_counted_as_endpoints(world) -> None:
