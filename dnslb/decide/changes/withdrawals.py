@@ -4,6 +4,8 @@ Every address that would leave DNS counts against the limit, whatever the cause:
 priority, an edit of the configuration, or the repair of an external edit. The exceptions are:
 
 - Exempt, and not counted: addresses that are drained or forced down, and approved withdrawals.
+- Not counted, and held only by a limit of 0%: healthy standbys that leave because a previously
+  published address has recovered.
 - Counted, but held only by a limit of 0%: a CNAME switch, and the addresses of one failed site.
 - Not submitted at all: withdrawals during a pause, a stall or a dry run, since nothing is written.
 """
@@ -49,15 +51,19 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
         # A discovery source that drops more than half of its addresses may be faulty, and the
         # servers may all be healthy.
         share = min(share, 0.5)
-    # A CNAME only switches to a healthy target, so DNS loses nothing, whereas holding the switch
-    # would leave all clients on the failed target. A limit of 0% still requires approval.
-    total_share = draft.inputs.settings.guard.max_withdraw_total
-    is_unlimited = lb.policy.is_cname and share > 0 and total_share > 0
+    # A failback only restores what DNS had. A CNAME only switches to a healthy target, whereas
+    # holding the switch would leave all clients on the failed one. A limit of 0% still requires
+    # approval for both, and what is already held stays held.
+    is_automatic = share > 0 and draft.inputs.settings.guard.max_withdraw_total > 0
+    is_unlimited, exempt = lb.policy.is_cname and is_automatic, draft.exempt[d.key]
+    if d.balancer.relieved and is_automatic:
+        episode = draft.inputs.decisions.guard.episode(d.key)
+        exempt |= d.balancer.relieved.difference(episode.addresses if episode else ())
     return Withdrawal(
         lb=lb.name,
         key=d.key,
         addresses=d.withdrawn,
-        exempt=draft.exempt[d.key],
+        exempt=exempt,
         unhealthy=d.balancer.unhealthy,
         keeps_healthy=bool(d.balancer.healthy),
         share=share,

@@ -38,9 +38,10 @@ class Withdrawal(NamedTuple):
     key: RRsetKey
     addresses: frozenset[str]
     exempt: frozenset[str]
-    """The addresses that an operator drained, forced down, or approved for withdrawal.
+    """The addresses that do not count against the withdrawal limit.
 
-    They do not count against the withdrawal limit.
+    An operator drained them, forced them down or approved their withdrawal, or they are standbys
+    that leave in a failback.
     """
     keeps_healthy: bool
     """Whether the load balancer still has a healthy endpoint after this withdrawal.

@@ -15,8 +15,8 @@ from dnslb.decide.health.damping import FlapDamper
 from dnslb.decide.selection.candidates import AddressStates, resolve_states
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.desired import choose_addresses
-from dnslb.decide.selection.first_publication import FirstPublication
-from dnslb.decide.selection.history import OutageRecovery, Replacements, missing_sources
+from dnslb.decide.selection.first_publication import FirstPublication, wait_for_primary
+from dnslb.decide.selection.history import Failback, OutageRecovery, Replacements, missing_sources
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory, SelectionInput
 from dnslb.decide.selection.overrides import OverrideHistory
 from dnslb.decide.selection.result import DesiredAddresses
@@ -64,6 +64,7 @@ class Balancer:
         self.overrides = OverrideHistory()
         self._replacements = Replacements(lb)
         self._recovery = OutageRecovery()
+        self._failback = Failback()
         self.first: FirstPublication | None = None
         """The history that applies until dnslb owns addresses at this name; otherwise None."""
         self._first_check_due_mono = math.inf
@@ -77,6 +78,8 @@ class Balancer:
         """The addresses that are drained or forced down."""
         self.awaiting_failback = NO_ADDRESSES
         """The excluded addresses that have recovered, and await manual failback."""
+        self.relieved = NO_ADDRESSES
+        """The healthy standbys that leave DNS because a previously published address recovered."""
         self.has_flap_history = False
         """Whether any address may have flap history that is worth storing."""
         self.due_mono: float | None = None
@@ -128,15 +131,19 @@ class Balancer:
         self.has_flap_history = any(damper.has_history for damper in self.health.dampers.values())
         self.overrides.update(self.health, states.overrides, context.published or ())
 
+        self._failback.note_failures(self.health, context)
         history = self._update_history(context)
         inputs = SelectionInput(self.lb.policy, states.candidates, context.published, history)
         desired = choose_addresses(inputs)
         self.first = None if context.owned else self.first or FirstPublication(context.now.mono)
         if self.first is not None:
             self.first.record(inputs, desired, self.health)
+        forced = {a for a, one in self.overrides.active.items() if one.kind == "force-up"}
+        if forced.isdisjoint(desired.addresses):
             pending = self._without_first_result(states.candidates)
-            desired = self.first.wait_for_primary(inputs, desired, pending, context)
+            desired = wait_for_primary(inputs, desired, pending, self.first, context)
         self.desired, self.decided = desired, True
+        self.relieved = self._failback.find_relieved(states.candidates, desired.addresses, forced)
 
         self.overrides.forget_standbys(self.healthy, desired.addresses)
         is_overdue = self._replacements.is_overdue(desired.awaited, context)

@@ -65,6 +65,7 @@ class BalancerSet:
         self.due = DueTimes()
         """When each load balancer must be evaluated again, even if none of its inputs change."""
         self.vote_count = VoteCount()
+        self._started_mono = float("inf")
         # The agents' votes from which ``vote_count`` was computed; None forces a new count.
         self._votes: list[bytes] | None = None
         # The names of the load balancers that use each monitor, by monitor index.
@@ -153,6 +154,7 @@ class BalancerSet:
 
     def evaluate(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
         """Evaluate as many queued load balancers as fit into one pass, and return their names."""
+        self._started_mono = min(self._started_mono, now.mono)
         self.queue.add(self.due.pop_due(now.mono))
         names: list[str] = []
         has_healthy_changed = False
@@ -177,10 +179,16 @@ class BalancerSet:
         balancer.unserved = self._zones.not_served_reason(name) if reads_zones else None
         if reads_zones and published is not None and balancer.frozen is None:
             decisions.remember_empty_sources(balancer.lb, (*published, *(ours or ())))
-        operator, outages = self._store.operator, decisions.guard.outages
-        empty = decisions.remembered.empty_sources(name)
         context = EvaluationContext(
-            self.vote_count, operator, outages, published, ours or (), empty, reads_zones, now
+            votes=self.vote_count,
+            operator=self._store.operator,
+            outages=decisions.guard.outages,
+            published=published,
+            owned=ours or (),
+            empty_sources=decisions.remembered.empty_sources(name),
+            reads_zones=reads_zones,
+            now=now,
+            started_mono=self._started_mono,
         )
         if balancer.frozen is not None:
             balancer.freeze(balancer.frozen, published)

@@ -28,6 +28,8 @@ class EvaluationContext:
     reads_zones: bool
     """Whether this instance reads the zones itself, as the leader and a dry run do."""
     now: Now
+    started_mono: float
+    """When this process first evaluated its load balancers."""
     due_mono: float = math.inf
 
     def evaluate_at(self, mono: float) -> None:

@@ -1,4 +1,4 @@
-"""The rules for a name at which dnslb has no addresses yet: adoption, and the wait for a primary.
+"""The rules for a name's first results: adoption of its records, and the wait for a primary.
 
 See `safety.md` 3.3.
 """
@@ -16,7 +16,7 @@ from dnslb.decide.selection.result import DesiredAddresses, Why
 from dnslb.model.balancers.loadbalancer import rtype_of
 
 PRIMARY_WAIT_S = 10.0
-"""The longest time for which a new name waits for the first result of a preferred endpoint."""
+"""The longest time for which a name waits for the first health state of a preferred endpoint."""
 _DESIRED_SETS_MAX = 100
 
 
@@ -61,28 +61,41 @@ class FirstPublication:
         found = frozenset(values)
         return found in (self._first_read or ()) and found in self._desired_sets
 
-    def wait_for_primary(
-        self,
-        lb: SelectionInput,
-        desired: DesiredAddresses,
-        pending: Mapping[str, int],
-        context: EvaluationContext,
-    ) -> DesiredAddresses:
-        """Leave DNS unchanged for up to `PRIMARY_WAIT_S`, rather than begin with a standby.
+    def end_of_wait(self, mono: float) -> float:
+        """Return when the wait for a preferred endpoint ends; it begins at the first call."""
+        self._wait_until_mono = min(self._wait_until_mono, mono + PRIMARY_WAIT_S)
+        return self._wait_until_mono
 
-        This applies while no configured address is in DNS, and something in ``pending`` has a
-        better priority than every healthy address. ``pending`` has the priority of each address and
-        discovery source that has had no result yet.
-        """
-        if desired.mirrors_dns or any(c.published for c in lb.candidates):
-            return desired
-        if awaited := [one for one, priority in pending.items() if priority < lb.healthy_priority]:
-            self._wait_until_mono = min(self._wait_until_mono, context.now.mono + PRIMARY_WAIT_S)
-        context.evaluate_at(self._wait_until_mono)
-        if not awaited or context.now.mono >= self._wait_until_mono:
-            return desired
-        unchanged = DesiredAddresses(lb.published or (), "unknown")
-        return unchanged.because(Why.AWAITING_PRIMARY, awaited)
+
+def wait_for_primary(
+    lb: SelectionInput,
+    desired: DesiredAddresses,
+    pending: Mapping[str, int],
+    first: FirstPublication | None,
+    context: EvaluationContext,
+) -> DesiredAddresses:
+    """Leave DNS unchanged for up to `PRIMARY_WAIT_S`, rather than publish a standby for a moment.
+
+    ``pending`` has the priority of each address and discovery source that has had no result yet.
+    The wait applies if one of them is better than every healthy address, and:
+
+    - to a new name, which has a ``first``, while no configured address is in DNS;
+    - to any other name just after startup, while all that DNS has is unhealthy. A drained or
+      forced-down address therefore leaves at once.
+    """
+    awaited = [one for one, priority in pending.items() if priority < lb.healthy_priority]
+    if desired.mirrors_dns or not awaited:
+        return desired
+    if first is not None and not any(c.published for c in lb.candidates):
+        until_mono = first.end_of_wait(context.now.mono)
+    elif {c.address for c in lb.candidates if c.state == "unhealthy"} >= set(lb.published or ()):
+        until_mono = context.started_mono + PRIMARY_WAIT_S
+    else:
+        return desired
+    if context.now.mono >= until_mono:
+        return desired
+    context.evaluate_at(until_mono)
+    return DesiredAddresses(lb.published or (), "unknown").because(Why.AWAITING_PRIMARY, awaited)
 
 
 def _desired_with_healthy(lb: SelectionInput, addresses: Collection[str]) -> DesiredAddresses:

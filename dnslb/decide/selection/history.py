@@ -1,15 +1,15 @@
-"""Keeps the `AddressHistory` of a load balancer: its total outages and its replaced addresses."""
+"""Keeps the history of a load balancer: its total outages, failovers and replaced addresses."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 
 from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth
 from dnslb.decide.health.removed_addresses import RemovedAddresses
 from dnslb.decide.selection.context import EvaluationContext
-from dnslb.decide.selection.inputs import AddressHistory
+from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 
 _REPLACEMENT_WINDOW_S = 600.0
@@ -59,6 +59,48 @@ class OutageRecovery:
                 return
             context.outages.end_total_outage(lb.name)
         self.recovering, self._until_mono = NO_ADDRESSES, None
+
+
+class Failback:
+    """Recognizes the end of a failover, which the guard does not count (`safety.md` 4.4).
+
+    Every member keeps this history in memory. A new process knows only the recent withdrawals in
+    the guard's stored state.
+    """
+
+    __slots__ = ("_failed", "_published")
+
+    def __init__(self) -> None:
+        # The configured addresses that are or have been in DNS.
+        self._published: tuple[str, ...] = ()
+        # Those of them that have failed, until they have recovered and their standbys have left.
+        self._failed = NO_ADDRESSES
+
+    def note_failures(self, health: BalancerHealth, context: EvaluationContext) -> None:
+        """Remember the previously published addresses that are unhealthy."""
+        dampers, failures = health.dampers, context.outages.failures_of(health.lb.name)
+        withdrawn = failures.addresses if failures else ()
+        known = dampers.keys() & {*self._published, *(context.published or ()), *withdrawn}
+        self._published = tuple(known)
+        failed = {a for a in known if dampers[a].settled == "unhealthy"}
+        self._failed = frozenset(known & failed.union(self._failed, withdrawn)) or NO_ADDRESSES
+
+    def find_relieved(
+        self, candidates: Sequence[AddressCandidate], desired: Iterable[str], forced: Iterable[str]
+    ) -> frozenset[str]:
+        """Return the healthy standbys in DNS that a recovered, preferred address replaces.
+
+        The ``forced`` addresses count as healthy, but have not recovered.
+        """
+        if not self._failed:
+            return NO_ADDRESSES
+        healthy, selected = [c for c in candidates if c.state == "healthy"], set(desired)
+        recovered = self._failed.intersection(c.address for c in healthy).difference(forced)
+        returning = recovered & selected
+        best = min((c.priority for c in healthy if c.address in returning), default=math.inf)
+        relieved = {c.address for c in healthy if c.published and c.priority > best} - selected
+        self._failed -= recovered - returning if relieved else recovered
+        return frozenset(relieved) or NO_ADDRESSES
 
 
 class Replacements:

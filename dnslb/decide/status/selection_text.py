@@ -120,7 +120,7 @@ class SelectionText:
                 return self._unknown(effect) if is_unknown else f"{self._counts()}, so {effect}"
             case Why.AWAITING_PRIMARY:
                 return (
-                    f"waiting up to {PRIMARY_WAIT_S:g} s for the first result from "
+                    f"waiting up to {PRIMARY_WAIT_S:g} s for the first health state of "
                     f"{join_limited(list(subjects), 3)}; DNS is unchanged"
                 )
 

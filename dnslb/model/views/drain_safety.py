@@ -20,7 +20,8 @@ def classify_remainder(
     ``desired`` holds the addresses that should currently be in DNS.
     """
     if not living & leaving:
-        return "nothing" if desired and leaving >= {*desired} else "enough"
+        # A healthy standby takes over, even if it is not desired yet.
+        return "nothing" if desired and leaving >= {*desired} and not living else "enough"
     if not (remain := len(living - leaving)):
         # Draining the last healthy address is rejected even if the configured minimum is 0.
         return "nothing"

@@ -13,13 +13,12 @@ A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
 def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
-    """A preferred priority recovers, and the guard holds the standby's withdrawal as one change."""
+    """A primary comes up for the first time, and the guard holds the standby's withdrawal."""
     spares = [endpoint(f"tcp://{a}:80", priority=1) for a in (B, C)]
     world = World(settings(balancer(WWW, endpoint(f"tcp://{A}:80"), *spares, max_withdraw=0.5)))
     world.start()
-    world.vote_all("up")
+    world.vote_all({A: "down", B: "up", C: "up"})
     world.wait(5)
-    world.vote_all({A: "down"})
     assert world.dns(WWW) == (B, C)
     world.wait(61)
     world.vote_all({A: "up"})

@@ -154,3 +154,58 @@ def test_new_name_waits_for_discovery_even_if_the_lease_comes_late() -> None:
     world.vote_all("up")
     world.wait(5)
     assert written(world) == [(A,)]
+
+
+def restarted_after_primary_failed() -> World:
+    """Return a new process whose published primary A is down, and whose standby is healthy.
+
+    The standby serves another name, so it does not wait for `up-after`. B has no result yet.
+    """
+    lbs = balancer(WWW, A, B, STANDBY), balancer("other.example.org", D)
+    before = World(settings(*lbs)).start()
+    before.vote_all({A: "up", B: "down", D: "up"})
+    before.wait(70)
+    world = World(before.settings, records=before.records, state=before.state).start()
+    world.vote_all({A: "down", D: "up"})
+    world.wait(5)
+    assert world.status.loadbalancers[WWW].living == 1
+    return world
+
+
+@pytest.mark.parametrize(("primary", "first"), [("up", B), ("down", D)])
+def test_existing_name_waits_for_its_other_primary_after_a_start(primary: str, first: str) -> None:
+    """Rule 3.3 of `safety.md`."""
+    world = restarted_after_primary_failed()
+    assert f"for the first health state of {B}" in world.status.loadbalancers[WWW].sentence
+    world.vote_all({B: primary})
+    world.wait(3.1)
+    assert written(world) == [(first,)]
+
+
+def test_wait_of_an_existing_name_ends_10_s_after_the_start() -> None:
+    world = restarted_after_primary_failed()
+    world.wait(4.9)
+    assert not world.applied
+    world.wait(0.2)
+    assert world.dns(WWW) == (D,)
+
+
+@pytest.mark.parametrize("command", [("drain", A), ("force-down", A), ("force-up", D)])
+def test_wait_after_a_start_does_not_delay_an_override(command: tuple[str, str]) -> None:
+    world = restarted_after_primary_failed()
+    assert world.command(*command).ok
+    assert world.dns(WWW) == (D,)
+
+
+def test_new_name_publishes_a_standby_that_is_forced_up_at_once() -> None:
+    world = with_new_name()
+    assert world.command("force-up", D).ok
+    assert world.dns(WWW) == (D,)
+
+
+def test_existing_name_does_not_wait_for_a_primary_later() -> None:
+    world = World(settings(balancer(WWW, A, B, STANDBY))).start()
+    world.vote_all({A: "up", D: "up"})
+    world.wait(11)
+    world.vote_all({A: "down"})
+    assert world.dns(WWW) == (D,)

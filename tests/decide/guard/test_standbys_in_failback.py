@@ -1,0 +1,134 @@
+"""The guard does not count healthy standbys that leave in a failback (`safety.md` 4.4)."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.model.state.decision_settings import GuardSettings, Settings
+from tests.decide.world import World, balancer, endpoint, settings
+
+A, B, C, V6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
+NAMES = [f"n{i}.example.org" for i in range(10)]
+
+
+def tiers(*addresses: str, total: float = 0.5, **policy: object) -> Settings:
+    """Return ten names that have ``addresses`` in order of priority."""
+    hosts = [f"[{a}]" if ":" in a else a for a in addresses]
+    endpoints = [endpoint(f"tcp://{host}:80", priority=p) for p, host in enumerate(hosts)]
+    lbs = (balancer(name, *endpoints, **policy) for name in NAMES)
+    return settings(*lbs, guard=GuardSettings(total))
+
+
+def published(world: World) -> set[tuple[str, ...]]:
+    return {world.dns(name) + world.dns(name, "AAAA") for name in NAMES}
+
+
+def started(config: Settings, **votes: str) -> World:
+    world = World(config).start()
+    world.vote_all({**dict.fromkeys((A, B, C, V6), "up"), **votes})
+    world.wait(70)
+    return world
+
+
+def failed_over(config: Settings) -> World:
+    """Return a world in which A has failed, and the operator has approved the failover."""
+    world = started(config)
+    world.vote_all({A: "down"})
+    assert world.command("approve", *world.held()).ok
+    assert (A,) not in published(world)
+    return world
+
+
+@pytest.mark.parametrize("outage_s", [5, 1200])
+@pytest.mark.parametrize("standby", [B, V6])
+def test_names_return_to_their_recovered_primary(outage_s: float, standby: str) -> None:
+    world = failed_over(tiers(A, standby))
+    world.wait(outage_s)
+    world.vote_all({A: "up"})
+    assert (published(world), world.kinds()) == ({(A,)}, [])
+
+
+def test_failback_leaves_the_limit_to_the_next_failure() -> None:
+    world = failed_over(tiers(A, B))
+    world.wait(70)
+    world.vote_all({A: "up"})
+    world.vote_all({A: "down"})
+    assert len(world.held()) == 5
+
+
+@pytest.mark.parametrize("limit", [{"total": 0.0}, {"max_withdraw": 0.0}])
+def test_limit_of_zero_holds_a_failback(limit: dict[str, float]) -> None:
+    world = failed_over(tiers(A, B, **limit))
+    world.vote_all({A: "up"})
+    assert (published(world), len(world.held())) == ({(A, B)}, 10)
+
+
+def test_standbys_count_if_the_primary_was_never_published() -> None:
+    world = started(tiers(A, B), **{A: "down"})
+    world.vote_all({A: "up"})
+    world.wait(5)
+    assert len(world.held()) == 5
+
+
+def test_standbys_count_if_the_primary_is_only_forced_up() -> None:
+    world = failed_over(tiers(A, B))
+    world.wait(70)
+    assert world.command("force-up", A).ok
+    assert len(world.held()) == 5
+
+
+def test_standby_of_unknown_health_counts() -> None:
+    world = failed_over(tiers(A, B))
+    world.wait(70)
+    world.vote_all({A: "up", B: "unknown"})
+    assert len(world.held()) == 5
+
+
+@pytest.mark.parametrize("after", [(B, A), (C, A, B)])
+def test_change_of_priorities_counts_although_an_address_failed_earlier(
+    after: tuple[str, ...],
+) -> None:
+    world = failed_over(tiers(A, B))
+    world.vote_all({A: "up"})
+    world.vote_all({B: "down"})
+    world.vote_all({B: "up"})
+    world.wait(70)
+    world.feed(SettingsChanged(tiers(*after)))
+    world.vote_all("up")
+    world.wait(5)
+    assert len(world.held()) == 5
+
+
+def test_failback_after_maintenance_under_a_drain_is_not_held() -> None:
+    world = started(tiers(A, B))
+    assert world.command("drain", A).ok
+    for vote in ("down", "up"):
+        world.vote_all({A: vote})
+        world.wait(5)
+    assert world.command("clear", A).ok
+    assert published(world) == {(A,)}
+
+
+def test_new_leader_knows_the_failover_that_it_followed() -> None:
+    leader = started(tiers(A, B))
+    follower = World(leader.settings, records=leader.records, state=leader.state).start(lease=False)
+    follower.vote_all("up")
+    leader.vote_all({A: "down"})
+    assert leader.command("approve", *leader.held()).ok
+    follower.state = leader.state
+    follower.feed(StateLoaded(leader.state, 0.0))
+    follower.vote_all({A: "down"})
+    follower.wait(1200)
+    follower.feed(LeaseChanged(follower.lease(term=2)))
+    follower.vote_all({A: "up"})
+    assert published(follower) == {(A,)}
+
+
+def test_restarted_instance_knows_the_recent_failovers() -> None:
+    before = started(tiers(A, B, total=1.0))
+    before.vote_all({A: "down"})
+    world = World(tiers(A, B), records=before.records, state=before.state).start()
+    world.vote_all("up")
+    world.wait(5)
+    assert published(world) == {(A,)}
