@@ -228,6 +228,11 @@ class Kind(StrEnum):
         "unchanged.",
         "Run `dnslbctl why NAME`.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT), stops_failover=True, topic="health")
+    POSSIBLY_DOWN = Entry("possibly-down", "endpoint may be down", WARNING, "name",
+        "For a minute, an address has had a down vote but no majority. Its record is unchanged.",
+        "Compare the votes with `dnslbctl why NAME`. Drain the address if it is down, and let "
+        "every agent check it.",
+        causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT))
     ALL_DOWN = Entry("all-down", "all endpoints down", CRITICAL, "name",
         "A name has no healthy endpoint; `when-all-down` decides what is published.",
         "Fix a server, or clear the drain of a healthy one.", causes=(OUTAGE,), topic="health")
@@ -455,11 +460,12 @@ class Kind(StrEnum):
 
     # -------------------------------------------------------------------------------- the guarantee
     FAILOVER_BLOCKED = Entry("failover-blocked", "failover blocked", CRITICAL, "name",
-        "A failed address [should have left DNS](../concepts.md#the-guarantee), or the health of "
-        "a whole name is unknown. Any critical alert about the obstacle can be its cause.",
+        "A failed address [should have left DNS](../concepts.md#the-guarantee), every published "
+        "address of a name is down, or the health of a whole name is unknown. Any critical alert "
+        "about the obstacle can be its cause.",
         "Remove the obstacle that the alert names.",
         causes=(STATE_STORE, STATE_DIRECTORY, GATE_CLOSED, NO_QUORUM_OF_AGENTS, FROZEN, NO_ZONE,
-        CNAME, UNKNOWN, RELOAD_FAILED, BROKEN_ZONE_FILE, NOT_LOADED, OLD_ZONE_SERVED,
+        CNAME, UNKNOWN, POSSIBLY_DOWN, RELOAD_FAILED, BROKEN_ZONE_FILE, NOT_LOADED, OLD_ZONE_SERVED,
         SERIAL_NOT_RAISED), stops_failover=True)
     # fmt: on
 

@@ -51,7 +51,7 @@ def missing_evidence(alert: StatusAlert, about: Mapping[str, str], status: Statu
     fields.
     """
     entry = entry_of(alert.kind)
-    if alert.kind in (OUTAGE, Kind.DISAGREEMENT) or (
+    if alert.kind in (OUTAGE, Kind.DISAGREEMENT, Kind.POSSIBLY_DOWN) or (
         Kind.OUTAGE.entry in entry.causes and entry.scope != "change"
     ):
         return _missing_health(alert, about, status)

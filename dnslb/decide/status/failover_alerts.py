@@ -38,12 +38,29 @@ class BlockedFailoverAlerts:
     queue: PlanQueue
     store_error: str | None
     detection_problems: Mapping[str, DetectionProblem]
+    awaits_anchors: bool
+    """Whether some failures do not count yet, because the anchors must be checked again."""
 
-    def build(self, blocked: Sequence[BlockedFailover]) -> Iterator[StatusAlert]:
+    def build(
+        self, blocked: Sequence[BlockedFailover], possibly_down: Mapping[str, Sequence[str]]
+    ) -> Iterator[StatusAlert]:
         held: dict[str, list[HeldChange]] = {}
         for change in self.queue.held.values() if blocked else ():
             held.setdefault(change.lb, []).append(change)
-        return (self._alert(one, held.get(one.name, ())) for one in blocked)
+        yield from (self._alert(one, held.get(one.name, ())) for one in blocked)
+        yield from map(self._possibly_down_alert, possibly_down, possibly_down.values())
+
+    def _possibly_down_alert(self, name: str, addresses: Sequence[str]) -> StatusAlert:
+        text = (
+            f"{name}: {join_limited(addresses, 3)} may be down, but too few agents agree, so "
+            f"{'its record is' if len(addresses) == 1 else 'their records are'} unchanged"
+        )
+        step = f"compare the agents' votes with dnslbctl why {name}"
+        return StatusAlert.new("warning", Kind.POSSIBLY_DOWN, name, text, step)
+
+    def _lacks_alternative(self, blocked: BlockedFailover) -> bool:
+        """Return whether all published addresses are down, and no other is known to be healthy."""
+        return blocked.stage == "all-published" and not self.context.balancers[blocked.name].healthy
 
     def _alert(self, blocked: BlockedFailover, held: Sequence[HeldChange]) -> StatusAlert:
         name = blocked.name
@@ -76,7 +93,7 @@ class BlockedFailoverAlerts:
         unseen = settings.by_name[name].visits.unseen.intersection(blocked.addresses)
         if unseen and (problem := self.detection_problems.get(name)):
             yield check_detection_alert(name, *describe_detection_problem(name, problem))
-        if blocked.stage != "provider":
+        if blocked.stage in ("name-server", "unknown") or self._lacks_alternative(blocked):
             return
         if self.store_error is not None:
             yield state_store_alert(self.store_error)
@@ -93,13 +110,23 @@ class BlockedFailoverAlerts:
 
     def _describe_state(self, blocked: BlockedFailover, zone: ZoneState | None) -> str:
         """Describe what the failover waits for, if no other alert does."""
-        view = self.context.balancers[blocked.name].view
+        balancer = self.context.balancers[blocked.name]
+        view = balancer.view
         if wait := describe_gate(self.context.gate, self.context.settings):
             return wait
+        if self.awaits_anchors and not balancer.unknown.isdisjoint(blocked.addresses):
+            return "a failure counts only once the agents have checked the anchors again"
+        if view is not None and self._lacks_alternative(blocked) and not view.unserved:
+            others = balancer.unknown.difference(blocked.addresses)
+            for one in (e for e in view.endpoints if e.endpoint.address in others):
+                if one.verdict.state == "unknown" or one.settles_wall is not None:
+                    return f"{one.endpoint.address} cannot take over ({one.reason})"
         if view is not None and blocked.stage == "unknown" and not view.unserved:
             unknown = (one for one in view.endpoints if one.counts_as == "unknown")
             return next((one.reason for one in unknown), view.sentence)
-        if view is not None and (view.unserved or set(blocked.addresses) & set(view.desired)):
+        failed, desired = set(blocked.addresses), set(balancer.desired.addresses)
+        is_kept = failed >= desired if blocked.stage == "all-published" else failed & desired
+        if view is not None and (view.unserved or is_kept):
             return view.sentence
         if zone is None or not zone.is_current:
             return "dnslb has not been able to read the zone yet"
@@ -116,6 +143,8 @@ def _describe_problem(blocked: BlockedFailover) -> str:
         return f"{name} cannot fail over, and a failure of {listed} would go unnoticed"
     if not is_confirmed:
         return f"{listed} {verb} down but may still be in {name}, so some clients may get errors"
+    if stage == "all-published":
+        return f"{listed} {verb} down and {name} has no other address in DNS, so clients get errors"
     if stage == "provider":
         return f"{listed} {verb} down but not withdrawn from {name}, so some clients get errors"
     return f"{listed} {verb} down but still returned for {name}, so some clients get errors"

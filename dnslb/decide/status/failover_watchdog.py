@@ -1,19 +1,21 @@
 """Finds the failovers that should have happened and have not (`safety.md`, "The guarantee").
 
 The watchdog compares the agents' votes with the published records. It deliberately ignores which
-addresses were selected and what was planned, so that it also catches bugs in those stages.
+addresses were selected and what was planned, so that it also catches bugs in those stages. For the
+same reason, it reads the votes as they were cast, before any wait for the anchors.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
+from dnslb.decide.health.votes import VoteCount
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.overrides import find_override, find_pause
 from dnslb.decide.state.store_client import StoreClient
@@ -30,6 +32,8 @@ WITHDRAWAL_S_MAX = 30.0
 """How long the provider may keep a failed address after `down-after`."""
 UNKNOWN_S_MAX, UNKNOWN_INTERVALS_MAX = 60.0, 3
 """How long all addresses of a name may be unknown, in seconds and in checks; the longer applies."""
+POSSIBLY_DOWN_S = 60.0
+"""How long an address may be unknown with a down vote before a warning fires."""
 _NAMES_PER_S = 5000
 """Limits the rate of scans in large installations."""
 
@@ -38,8 +42,11 @@ class BlockedFailover(NamedTuple):
     """A name for which the guarantee requires a critical alert."""
 
     name: str
-    stage: Literal["provider", "name-server", "unknown"]
-    """Where the failed addresses still are, or "unknown" if no failure would be noticed."""
+    stage: Literal["provider", "all-published", "name-server", "unknown"]
+    """Where the failed addresses still are, or "unknown" if no failure would be noticed.
+
+    With "all-published", the provider has no other address, and there may be no alternative.
+    """
     addresses: tuple[str, ...]
     is_confirmed: bool = True
     """False if no read or confirmed write has shown that the provider has all of them."""
@@ -68,6 +75,9 @@ class _Timers:
     excused_until: float = -math.inf
     """The end of the waits that the safety rules prescribe."""
     unknown: float | None = None
+    all_published: float | None = None
+    """Since when every published address has been down."""
+    possibly_down: dict[str, float] = field(default_factory=dict)
 
 
 class FailoverWatchdog:
@@ -85,6 +95,8 @@ class FailoverWatchdog:
         self._history = history
         self._held = held
         self.blocked: list[BlockedFailover] = []
+        self.possibly_down: dict[str, tuple[str, ...]] = {}
+        """By name, the addresses that have had a down vote but no majority for too long."""
         self.due_mono = math.inf
         """When to call `scan` again even if no input changes."""
         self._timers: dict[str, _Timers] = {}
@@ -96,22 +108,30 @@ class FailoverWatchdog:
         self._unconfirmed: dict[str, dict[str, set[str]]] = {}
         """`ZoneState.unconfirmed_addresses` by zone, cached for one scan."""
 
-    def scan(self, context: PassContext, states: bytes, *, zones_changed: bool) -> Iterator[None]:
-        """Update ``blocked`` from ``states``, the majority's vote on each monitor."""
+    def scan(
+        self,
+        context: PassContext,
+        votes: VoteCount,
+        evaluated: Iterable[str],
+        *,
+        zones_changed: bool,
+    ) -> Iterator[None]:
+        """Update ``blocked`` and ``possibly_down``; ``evaluated`` are the names with a new view."""
         settings, mono = context.settings, context.now.mono
         can_fail_over = settings.providers and settings.agents and not settings.dry_run
         if context.lease is None or not can_fail_over:
+            if self._inputs:  # The same list object means "no change".
+                self.blocked, self.possibly_down = [], {}
             self._timers, self._inputs, self.due_mono = {}, (), math.inf
-            self.blocked = self.blocked and []  # The same list object means "no change".
             return
-        inputs = (states, settings, self._store.operator, self._history.revision)
-        if zones_changed or inputs != self._inputs:
+        inputs = (votes.states, votes.downs, settings, self._store.operator, self._history.revision)
+        if zones_changed or inputs != self._inputs or not self._timers.keys().isdisjoint(evaluated):
             self._inputs, self._changed_mono = inputs, min(self._changed_mono, mono)
             self.due_mono = min(self.due_mono, self._next_scan_mono)
         if mono >= self.due_mono:
-            yield from self._scan_names(context, states)
+            yield from self._scan_names(context, votes)
 
-    def _scan_names(self, context: PassContext, states: bytes) -> Iterator[None]:
+    def _scan_names(self, context: PassContext, count: VoteCount) -> Iterator[None]:
         """Examine each name that is not paused, and may have a failed or unknown address."""
         settings, mono = context.settings, context.now.mono
         since, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
@@ -119,7 +139,7 @@ class FailoverWatchdog:
         self._next_scan_mono = mono + (names / _NAMES_PER_S if names > FEW_NAMES else 0.0)
         rejected = (one for one in self._held.values() if one.dropped_by is not None)
         self._rejected = {(one.lb, address) for one in rejected for address in one.addresses}
-        self._unconfirmed = {}
+        self._unconfirmed, self.possibly_down, states = {}, {}, count.states
         before, self._timers, blocked = self._timers, {}, []
         for lb, indexes in zip(settings.loadbalancers, settings.indexes, strict=True):
             removed = (settings.monitors.index_of[one.monitor] for one in lb.removed)
@@ -127,7 +147,13 @@ class FailoverWatchdog:
             is_suspect = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
             if is_suspect and not self._is_paused(lb, context):
                 timers = self._timers[lb.name] = before.get(lb.name) or _Timers()
-                blocked += self._examine(lb, votes, timers, since, context)
+                health = _health_of(lb, votes, self._store.operator)
+                blocked += self._examine(lb, health, timers, since, context)
+                voted_down = _with_minority_down(lb, indexes, count, health.unknown)
+                started = {a: timers.possibly_down.get(a, since) for a in voted_down}
+                timers.possibly_down = started
+                if overdue := self._expired(started, POSSIBLY_DOWN_S, mono):
+                    self.possibly_down[lb.name] = overdue
             yield
         self.blocked = blocked
 
@@ -141,40 +167,59 @@ class FailoverWatchdog:
     def _examine(
         self,
         lb: LoadBalancer,
-        votes: list[int],
+        health: _Health,
         timers: _Timers,
         since: float,
         context: PassContext,
     ) -> list[BlockedFailover]:
         """Advance a name's timers, starting new ones at ``since``, and return what is overdue."""
-        health, mono = _health_of(lb, votes, self._store.operator), context.now.mono
-        published = self._published(lb)
+        published, mono = self._published(lb), context.now.mono
         # A name without any endpoint is unknown too, if it has addresses in DNS.
-        is_unknown = health.unknown or (not lb.endpoints and (votes or published))
+        is_unknown = health.unknown or (not lb.endpoints and (lb.removed or published))
         timers.unknown = _start(timers.unknown, since) if is_unknown and not health.known else None
+        timers.alternative = _start(timers.alternative, since) if health.healthy else None
+        unwanted = self._not_kept_by_operator(lb, health, published, context)
+        failing = self._to_withdraw(context.balancers[lb.name], health, unwanted, mono)
+        timers.failing = {address: timers.failing.get(address, since) for address in failing}
+        # A write that may have added a healthy address is no proof that clients get one.
+        current = tuple(filter(published.get, published)) or tuple(published)
+        is_all_down = current and set(unwanted).issuperset(current)
+        timers.all_published = _start(timers.all_published, since) if is_all_down else None
+
         if timers.unknown is not None and self._has_passed(timers.unknown + _unknown_s(lb), mono):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown or published))]
-        timers.alternative = _start(timers.alternative, since) if health.healthy else None
-        failing = self._to_withdraw(lb, health, published, context)
-        timers.failing = {address: timers.failing.get(address, since) for address in failing}
-        if timers.alternative is None:
-            return []
-        if failing:
-            waits = self._end_of_waits(context.balancers[lb.name], health, timers.alternative)
-            timers.excused_until = max(timers.excused_until, waits)
-        if overdue := self._overdue(lb, timers, mono):
+        if overdue := self._overdue(context.balancers[lb.name], health, timers, mono):
             return [BlockedFailover(lb.name, "provider", overdue, all(map(published.get, overdue)))]
-        served = _served_too_long(lb, self._zone_of(lb)).difference(published)
-        stale = tuple(address for address in health.failing if address in served)
-        return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
+        view, zone = context.balancers[lb.name].view, self._zone_of(lb)
+        has_all_down_alert = view is not None and view.state == "down"
+        if timers.all_published is not None and not has_all_down_alert:
+            read_mono = -math.inf if zone is None else zone.read_after_mono
+            start_mono = max(timers.all_published + lb.policy.down_after_s, read_mono)
+            if self._has_passed(start_mono + WITHDRAWAL_S_MAX, mono):
+                return [BlockedFailover(lb.name, "all-published", current, published[current[0]])]
+        served = _served_too_long(lb, zone)
+        stale = tuple(a for a in health.failing if a in served and a not in published)
+        if stale and (health.healthy or (served <= set(stale) and not has_all_down_alert)):
+            return [BlockedFailover(lb.name, "name-server", stale)]
+        return []
 
-    def _overdue(self, lb: LoadBalancer, timers: _Timers, mono: float) -> tuple[str, ...]:
-        """Return the failed addresses that the provider should no longer have by now."""
-        due = {
-            address: max(at + lb.policy.down_after_s, timers.excused_until) + WITHDRAWAL_S_MAX
-            for address, at in timers.failing.items()
+    def _overdue(
+        self, balancer: Balancer, health: _Health, timers: _Timers, mono: float
+    ) -> tuple[str, ...]:
+        """Return the failed addresses that a healthy alternative should have replaced by now."""
+        if timers.alternative is None or not timers.failing:
+            return ()
+        waits = self._end_of_waits(balancer, health, timers.alternative)
+        timers.excused_until = max(timers.excused_until, waits)
+        down_after_s = balancer.lb.policy.down_after_s
+        starts = {
+            a: max(at + down_after_s, timers.excused_until) for a, at in timers.failing.items()
         }
-        return tuple(address for address, at in due.items() if self._has_passed(at, mono))
+        return self._expired(starts, WITHDRAWAL_S_MAX, mono)
+
+    def _expired(self, starts: Mapping[str, float], limit_s: float, mono: float) -> tuple[str, ...]:
+        """Return the addresses whose timers have run for ``limit_s``."""
+        return tuple(a for a, at in starts.items() if self._has_passed(at + limit_s, mono))
 
     def _has_passed(self, limit_mono: float, mono: float) -> bool:
         """Return whether a time limit has expired; if not, schedule a scan for that time."""
@@ -204,7 +249,7 @@ class FailoverWatchdog:
             self._unconfirmed[zone.name] = zone.unconfirmed_addresses()
         return self._unconfirmed[zone.name].get(lb.name, set())
 
-    def _to_withdraw(
+    def _not_kept_by_operator(
         self, lb: LoadBalancer, health: _Health, published: Collection[str], context: PassContext
     ) -> list[str]:
         """Return the failed addresses in DNS, except those that the operator chose to keep."""
@@ -221,16 +266,21 @@ class FailoverWatchdog:
                 and not matches_our_write(zone.rrsets.get(key), owned)
             ]
             failing = [address for address in failing if rtype_of(address) not in edited]
+        return failing
+
+    def _to_withdraw(
+        self, balancer: Balancer, health: _Health, failing: list[str], mono: float
+    ) -> list[str]:
+        """Return the ``failing`` addresses, unless `min-published` keeps them."""
         if not (failing and health.healthy):
             return failing
-        balancer, mono = context.balancers[lb.name], context.now.mono
         ready = {
             address: priority
             for address, priority in health.healthy.items()
             if address not in balancer.awaiting_failback
             and self._has_passed(_end_of_up_after(balancer, address, mono), mono)
         }
-        return _beyond_min_published(lb, ready or health.healthy, failing)
+        return _beyond_min_published(balancer.lb, ready or health.healthy, failing)
 
     def _end_of_waits(self, balancer: Balancer, health: _Health, healthy_mono: float) -> float:
         """Return when the waits of safety rules 2.4, 4.7 and 4.9 end; each of them is bounded."""
@@ -283,6 +333,15 @@ def _health_of(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _
         if priority is not None:
             health.healthy[address] = priority
     return health
+
+
+def _with_minority_down(
+    lb: LoadBalancer, indexes: Iterable[int], count: VoteCount, unknown: Collection[str]
+) -> list[str]:
+    """Return those of the ``unknown`` addresses that have a down vote, but no majority for it."""
+    pairs = zip(lb.endpoints, indexes, strict=True) if unknown else ()
+    voted = {one.address for one, i in pairs if count.downs[i] and count.states[i] == UNKNOWN}
+    return [address for address in unknown if address in voted]
 
 
 def _beyond_min_published(

@@ -148,8 +148,9 @@ class StatusBuilder:
         self._changed_zones |= self._zones.changed
         if self._should_defer(context, actions):
             return None
+        evaluated = self._evaluated
         yield from self._update_balancers(context.balancers, settings)
-        yield from self._update_blocked_failovers(context, votes)
+        yield from self._update_blocked_failovers(context, votes, evaluated)
         yield from self._update_zones(settings, now)
         self._update_changes()
         self._update_released(context.balancers)
@@ -196,18 +197,25 @@ class StatusBuilder:
         )
         return self.newest
 
-    def _update_blocked_failovers(self, context: PassContext, votes: VoteCount) -> Iterator[None]:
+    def _update_blocked_failovers(
+        self, context: PassContext, votes: VoteCount, evaluated: Collection[str]
+    ) -> Iterator[None]:
         """Run the watchdog, and rebuild its alerts if it scanned."""
-        before = self._watchdog.blocked
-        is_changed = bool(self._changed_zones)
-        yield from self._watchdog.scan(context, votes.states, zones_changed=is_changed)
-        if self._watchdog.blocked is before:
+        watchdog, cast = self._watchdog, self._agents.count_as_cast(votes)
+        before = watchdog.blocked
+        yield from watchdog.scan(context, cast, evaluated, zones_changed=bool(self._changed_zones))
+        if watchdog.blocked is before:
             return
         builder = BlockedFailoverAlerts(
-            context, self._zones, self._queue, self._store.error, self._detector.problems
+            context,
+            self._zones,
+            self._queue,
+            self._store.error,
+            self._detector.problems,
+            awaits_anchors=cast.states != votes.states,
         )
         self._blocked_alerts = []
-        for alert in builder.build(self._watchdog.blocked):
+        for alert in builder.build(watchdog.blocked, watchdog.possibly_down):
             self._blocked_alerts.append(alert)
             yield
 

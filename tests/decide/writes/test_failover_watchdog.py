@@ -341,3 +341,116 @@ def test_alert_does_not_claim_that_a_record_that_was_never_read_has_the_address(
     world.wait(40)
     (row,) = blocked(world)
     assert row.sentence.startswith(f"{A} is down but may still be in {WWW}")
+
+
+def with_disputed_standby(**policy) -> World:
+    """Return a world in which A is published, and the agents have no majority on the standby B."""
+    standby = endpoint(f"tcp://{B}:80", priority=1)
+    # The other name keeps the agent that votes both addresses down from being suspect.
+    world = healthy(balancer(WWW, A, standby, **policy), balancer("other.example.org", C))
+    world.vote("a1", {B: "down"})
+    world.vote("a2", {B: "unknown"})
+    return world
+
+
+@pytest.mark.parametrize("down_after_s", [0, 20])
+def test_name_whose_published_addresses_are_all_down_fires_without_an_alternative(down_after_s):
+    world = with_disputed_standby(down_after_s=down_after_s)
+    world.vote_all({A: "down"})
+    row = fires_after(world, down_after_s + 30)
+    assert row.sentence == (
+        f"{A} is down and {WWW} has no other address in DNS, so clients get errors: {B} cannot "
+        "take over (health is unknown, because the agents disagree (1 up, 1 down; 2 must agree))"
+    )
+    world.wait(60)
+    about_name = {r.kind: r.part_of for r in linked(world) if r.subject == WWW}
+    assert about_name == {row.kind: None, "unknown": WWW, "possibly-down": WWW}
+    world.vote_all({B: "up"})
+    assert (world.dns(WWW), blocked(world)) == ((B,), [])
+
+
+def test_all_down_alert_replaces_the_watchdogs_only_while_it_fires():
+    world = with_disputed_standby()
+    world.vote_all({A: "down", B: "down"})
+    stays_quiet(world)
+    assert "all-down" in world.kinds()
+    world.vote_all({B: "unknown"})
+    assert "all-down" not in world.kinds()
+    assert len(blocked(world)) == 1
+
+
+def test_unknown_address_in_dns_keeps_the_name_from_counting_as_down():
+    world = healthy()
+    world.vote_all({B: "unknown"})
+    world.vote_all({A: "down"})
+    stays_quiet(world)
+
+
+@pytest.mark.parametrize("command", [("force-up", A), ("pause",)])
+def test_name_that_is_down_by_the_operators_choice_raises_nothing(command):
+    world = with_disputed_standby()
+    assert world.command(*command).ok
+    world.vote_all({A: "down"})
+    stays_quiet(world)
+
+
+def test_forced_down_address_that_fails_and_cannot_be_replaced_fires():
+    world = with_disputed_standby()
+    assert world.command("force-down", A).ok
+    world.vote_all({A: "down"})
+    fires_after(world, 30)
+
+
+def test_min_published_is_no_excuse_for_a_name_without_a_working_address():
+    world = healthy(balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1), min_published=2))
+    world.slow = True
+    world.vote_all({A: "down"})
+    assert "the provider has not responded" in fires_after(world, 30).sentence
+
+
+def test_name_server_that_returns_only_failed_addresses_fires_without_an_alternative():
+    world = healthy(balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1)), unverified=None)
+    world.vote_all({A: "down"})
+    world.vote_all({B: "unknown"})
+    key = RRsetKey(WWW, "A")
+    lag = ServerLag("ns2", False, f"returns {A}", (str(key),), 1, world.now.wall, overdue=True)
+    seen = VerificationReport("example.org", lagging=(lag,), answered=((key, (A,)),))
+    world.feed(PublicationChecked(seen))
+    assert f"{A} is down but still returned" in blocked(world)[0].sentence
+
+
+@pytest.mark.parametrize("second", ["up", "unknown"])
+@pytest.mark.parametrize("end", ["up", "down", "drain"])
+def test_address_with_a_down_vote_but_no_majority_warns_after_a_minute(second, end):
+    world = healthy()
+    world.vote("a3", {A: "unknown"})
+    world.vote("a2", {A: second})
+    world.wait(20)
+    world.vote("a1", {A: "down"})
+    world.wait(59.9)
+    assert "possibly-down" not in world.kinds()
+    world.wait(0.2)
+    (row,) = (row for row in linked(world) if row.severity != "info")
+    assert (row.kind, row.severity, row.part_of) == ("possibly-down", "warning", None)
+    assert row.sentence.startswith(f"{WWW}: {A} may be down, but too few agents agree")
+    if end == "drain":
+        assert world.command("drain", A).ok
+    else:
+        world.vote_all({A: end})
+    assert "possibly-down" not in world.kinds()
+
+
+def test_outvoted_or_missing_down_vote_raises_no_warning():
+    world = healthy(balancer(WWW, A, B, C))
+    world.vote("a1", {A: "down"})
+    world.vote_all({B: "unknown"})
+    world.wait(120)
+    assert "possibly-down" not in world.kinds()
+
+
+def test_watchdogs_alerts_end_with_the_lease():
+    world = with_disputed_standby()
+    world.wait(61)
+    assert "possibly-down" in world.kinds()
+    world.feed(LeaseChanged(None))
+    assert "possibly-down" not in world.kinds()
