@@ -19,7 +19,7 @@ class Stamp(NamedTuple):
     """The time at which a command was issued; it may be later than the true time, never earlier."""
 
     revision: int
-    """The number of commands that had been stored when the stamp was made."""
+    """The stored commands of other leases are known to be earlier up to this revision."""
     lease: str
     """Identifies the lease under which the stamp was made; see `lease_id`."""
     issued_us: int
@@ -47,6 +47,13 @@ def lease_id(token: FencingToken) -> str:
 
 def earliest(first: Stamp | None, second: Stamp | None) -> Stamp | None:
     """Combine two stamps of one command, of which ``first`` was made first."""
-    if first is None or second is None or first.lease != second.lease:
+    if first is None or second is None:
         return first or second
-    return first._replace(issued_us=min(first.issued_us, second.issued_us))
+    if first.lease != second.lease:
+        # A lower revision shows that the first stamp was made too late to order the command.
+        return second if second.revision < first.revision else first
+    revision, issued_us = (
+        min(first.revision, second.revision),
+        min(first.issued_us, second.issued_us),
+    )
+    return Stamp(revision, first.lease, issued_us)

@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-Outcome = Literal["acknowledged", "superseded", "refused", "unknown"]
+Outcome = Literal["acknowledged", "superseded", "unordered", "refused", "unknown"]
+"""How a command ended. "unordered" is a refusal because a leader change left its order open."""
 
 
 class Call(NamedTuple):
@@ -25,10 +26,13 @@ class Call(NamedTuple):
     note: str = ""
 
 
-def violations(calls: Sequence[Call], final: str | None) -> Iterator[str]:
+def violations(
+    calls: Sequence[Call], final: str | None, *, is_leader_lost: bool = False
+) -> Iterator[str]:
     """Yield what no order of one subject's ``calls`` can explain, given its ``final`` value.
 
-    The history must include an acknowledged call, which may stand for the initial value.
+    The history must include an acknowledged call, which may stand for the initial value. Only if
+    ``is_leader_lost`` may the order of commands that did not overlap be unknown to the cluster.
     """
     newest_began = max(call.began for call in calls if call.outcome == "acknowledged")
     effective = [call for call in calls if call.outcome in ("acknowledged", "unknown")]
@@ -36,5 +40,8 @@ def violations(calls: Sequence[Call], final: str | None) -> Iterator[str]:
         yield f"no command that can have been the last one leaves {final!r}"
     for call in calls:
         rivals = (one for one in effective if one.outcome == "unknown" or one.ended >= call.began)
-        if call.outcome == "superseded" and not any(rivals):
+        needs_rival = call.outcome == "superseded" or (
+            call.outcome == "unordered" and not is_leader_lost
+        )
+        if needs_rival and not any(rivals):
             yield f"refused although it began after all others were acknowledged: {call}"

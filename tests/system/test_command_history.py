@@ -21,6 +21,8 @@ DRAIN = Call("a", "drain", 2, 3, "acknowledged")
         (4, 5, "unknown", {"drain", None}),
         (4, 5, "refused", {"drain"}),
         (4, 5, "superseded", set()),
+        (0, 4, "unordered", {"drain"}),
+        (4, 5, "unordered", set()),
     ],
 )
 def test_final_values_that_a_clear_around_a_drain_explains(

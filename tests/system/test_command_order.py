@@ -57,6 +57,7 @@ def send(client: Client, luck: random.Random, subject: str, reason: str) -> Call
         outcome, note = "unknown", f"{note}: {error}"
         if isinstance(error, Refused) and "may or may not" not in note:
             outcome = "superseded" if "superseded" in note else "refused"
+            outcome = "unordered" if "across a leader change" in note else outcome
     value = None if kind in ("clear", "resume") else reason
     return Call(subject, value, began, time.monotonic(), outcome, note)
 
@@ -151,7 +152,7 @@ def test_some_order_of_the_commands_explains_the_final_state(
         state = settle(cluster, f"after round {number}")
         for subject in SUBJECTS:
             own = sorted((one for one in calls if one.subject == subject), key=lambda c: c.began)
-            found = [*violations(own, state.get(subject))]
+            found = [*violations(own, state.get(subject), is_leader_lost=what.endswith("leader"))]
             assert not found, "\n".join(map(str, (f"round {number}, {what}", *found, *own)))
         outcomes.update(call.outcome for call in calls[len(SUBJECTS) :])
     print(f"{rounds} rounds: {dict(outcomes)}")

@@ -14,6 +14,7 @@ from dnslb.config.config import Config
 from dnslb.control.handlers import ControlHandlers
 from dnslb.election.interfaces import DaemonServices, Successors
 from dnslb.errors import CommandRefused
+from dnslb.model.applied_commands import AppliedCommands
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import Plan
 from dnslb.model.election.cluster import Backup, MemberAnswers
@@ -52,6 +53,8 @@ class Coordinator:
         self.store = store
         self.elector = elector
         self.cluster = cluster
+        self.applied_commands = AppliedCommands()
+        """Kept up to date by the daemon. A Raft member has its own, which is not delayed."""
 
     # ------------------------------------------------------------------------------- its life
 
@@ -125,7 +128,8 @@ class Coordinator:
 
         See `dnslb.ports.Operations.stamp`.
         """
-        return await local.stamp(age_s, timeout_s)
+        stamp = await local.stamp(age_s, timeout_s)
+        return stamp and self.applied_commands.backdate(stamp)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run an operator command, locally or on the leader. Raises `CommandRefused`."""

@@ -7,6 +7,7 @@ that found nothing to change. An arriving command is compared with that list:
 - If it is in the list, it is a retry, and is not applied again.
 - If it would reverse what a later command asked for, it is refused as superseded.
 - If a later command asked for the same, that one's reason and expiry stay.
+- If a leader change leaves the order open, it is refused if it could put an address back into DNS.
 """
 
 from __future__ import annotations
@@ -41,6 +42,8 @@ from dnslb.model.operator_commands import (
 )
 
 _OVERRIDE_KINDS = ("drain", "force-up", "force-down", "clear")
+_RESTORING_KINDS = ("clear", "force-up", "resume", "approve")
+"""The commands that can put an address back into DNS."""
 
 
 class _Effect(NamedTuple):
@@ -98,10 +101,13 @@ def _settled_later(
             )
         return effects
     later = [one for one in reversed(history) if _is_later(one, stamp, lease)]
+    unordered = [one for one in reversed(history) if _is_unordered(one, stamp, lease)]
     settled = []
     for effect in effects:
         superseding = next((one for one in later if _covers(one, command, effect, context)), None)
         if superseding is None:
+            if effect.is_change and command.kind in _RESTORING_KINDS:
+                _refuse_if_unordered(command, effect, unordered, context)
             continue
         if effect.is_change:
             raise CommandRefused(
@@ -116,8 +122,24 @@ def _is_later(record: CommandRecord, stamp: Stamp, lease: str) -> bool:
     """Return whether a stored command may have been issued after the one that has ``stamp``."""
     if record.stamp.lease == stamp.lease:
         return record.stamp.issued_us > stamp.issued_us
-    # A stamp of the current lease is newer than those of all others.
     return stamp.lease != lease and record.revision > stamp.revision
+
+
+def _is_unordered(record: CommandRecord, stamp: Stamp, lease: str) -> bool:
+    """Return whether a command of a former lease was applied after ``stamp``'s was issued."""
+    return stamp.lease == lease != record.stamp.lease and record.revision > stamp.revision
+
+
+def _refuse_if_unordered(
+    command: Command, effect: _Effect, unordered: list[CommandRecord], context: CommandContext
+) -> None:
+    for other in unordered:
+        if _covers(other, command, effect, context):
+            raise CommandRefused(
+                f"{_words(command)} was delayed across a leader change, and could undo a command "
+                f"that may be newer ({_words(other)}, by {other.by}), so nothing was changed; run "
+                "it again if it is still needed"
+            )
 
 
 def _effects(

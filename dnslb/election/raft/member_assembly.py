@@ -49,7 +49,13 @@ from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.command_routing import STAMP, CommandRouter
 from dnslb.election.raft.peers.forwarding import LeaderForwarding
 from dnslb.election.raft.peers.peer_clocks import CLOCK
-from dnslb.election.raft.peers.peer_queries import LOCAL_QUERY_PATHS, PROBE, OwnAlerts, Parts
+from dnslb.election.raft.peers.peer_queries import (
+    LOCAL_QUERY_PATHS,
+    PROBE,
+    REVISION,
+    OwnAlerts,
+    Parts,
+)
 from dnslb.election.raft.peers.report_relay import ReportRelay
 from dnslb.election.raft.peers.successor_probes import RaftSuccessors
 from dnslb.election.raft.peers.successor_ranking import rank_successors
@@ -274,6 +280,7 @@ class RaftElection:
     def _after_event(self) -> None:
         """Notify all components after a Raft event, in the same turn of the event loop."""
         self.store.after_event()
+        self.router.after_event()
         self.elector.after_event()
         self.status.leader_changes.after_event()
         self.forwarding.after_event()
@@ -409,7 +416,9 @@ class RaftElection:
         All others are control API queries, which this member serves as the leader.
         """
         if path == STAMP:
-            return self.router.answer_stamp_query(parameters)
+            return await self.router.answer_stamp_query(parameters)
+        if path == REVISION:
+            return self.router.answer_revision_query(parameters)
         if path == CLOCK:
             return self.status.clocks.answer()
         if path == PROBE:

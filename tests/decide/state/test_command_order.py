@@ -17,7 +17,8 @@ from dnslb.election.raft.storage import state_machine
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventReader, EventWriter
-from dnslb.model.command_stamp import Stamp
+from dnslb.model.applied_commands import AppliedCommands
+from dnslb.model.command_stamp import Stamp, earliest
 from dnslb.model.operator_commands import HISTORY_MAX, Command, CommandKind
 from tests.decide.changes.test_held_changes import held_world
 from tests.decide.changes.test_released_names import OLD, released
@@ -137,6 +138,88 @@ def test_command_issued_after_an_acknowledgement_survives_a_leader_change(world:
     world = restart(world)
     assert run(world, clear).ok
     assert not world.state.operator.overrides
+
+
+def test_command_of_a_former_lease_is_superseded_by_the_first_of_the_new_one(world: World) -> None:
+    late = issue(world, f"clear {B}")
+    world = restart(world)
+    assert run(world, f"drain {B}").ok
+    assert "superseded" in run(world, late).sentence
+    assert B not in world.dns(WWW)
+
+
+def test_command_that_was_stored_before_a_stamp_never_supersedes_it(world: World) -> None:
+    run(world, f"drain {B}")
+    world = restart(world)
+    clear = issue(world, f"clear {B}")
+    world = restart(world)
+    assert run(world, clear).ok
+    assert B in world.dns(WWW)
+
+
+def delayed_across_a_leader_change(
+    world: World, line: str, meanwhile: str
+) -> tuple[World, Command]:
+    """Issue a command that only the next leader stamps, after ``meanwhile`` was applied."""
+    applied, issued_boot = AppliedCommands(), world.now.boot
+    applied.record(world.state.operator, issued_boot - 1)
+    assert run(world, meanwhile).ok
+    applied.record(world.state.operator, world.now.boot)
+    world = restart(world)
+    stamp = Stamp.make(world.state.operator.revision, world.token, issued_boot)
+    return world, replace(issue(world, line), stamp=applied.backdate(stamp))
+
+
+@pytest.mark.parametrize(
+    ("late", "meanwhile"),
+    [
+        (f"clear {B}", f"drain {B}"),
+        (f"force-up {B}", f"force-down {B}"),
+        ("clear site:fra", "drain site:fra"),
+        ("resume", "pause"),
+    ],
+)
+def test_command_of_unknown_order_does_not_put_an_address_back(
+    world: World, late: str, meanwhile: str
+) -> None:
+    world, command = delayed_across_a_leader_change(world, late, meanwhile)
+    before = world.state.operator
+    answer = run(world, command)
+    assert not answer.ok
+    assert f"could undo a command that may be newer ({meanwhile}, by kim)" in answer.sentence
+    assert world.state.operator == before
+    assert run(world, late).ok, "the same command succeeds if it is issued again"
+
+
+@pytest.mark.parametrize(
+    ("late", "meanwhile", "is_published"),
+    [
+        (f"clear {A}", f"drain {B}", True),
+        (f"force-down {A}", f"force-up {A}", False),
+    ],
+)
+def test_other_commands_of_unknown_order_are_applied(
+    world: World, late: str, meanwhile: str, is_published: bool
+) -> None:
+    run(world, f"drain {A}")
+    world, command = delayed_across_a_leader_change(world, late, meanwhile)
+    assert run(world, command).ok
+    assert (A in world.dns(WWW)) == is_published
+
+
+def test_stamp_is_not_backdated_for_commands_of_its_own_lease(world: World) -> None:
+    applied, issued_boot = AppliedCommands(), world.now.boot
+    run(world, f"drain {B}")
+    applied.record(world.state.operator, world.now.boot)
+    stamp = Stamp.make(world.state.operator.revision, world.token, issued_boot)
+    assert applied.backdate(stamp) == stamp
+
+
+def test_stamp_that_a_former_leader_made_late_gives_way_to_a_backdated_one() -> None:
+    late = Stamp(5, "1-a", 900)
+    assert earliest(late, Stamp(4, "2-b", 100)) == Stamp(4, "2-b", 100)
+    assert earliest(late, Stamp(5, "2-b", 100)) == late
+    assert earliest(late, Stamp(4, "1-a", 100)) == Stamp(4, "1-a", 100)
 
 
 @pytest.mark.parametrize("line", [f"drain {B}", "pause", f"clear {B}"])

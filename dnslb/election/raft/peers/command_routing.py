@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import trio
 
@@ -17,8 +17,10 @@ from dnslb.election.interfaces import Perform
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.forwarding import LEADER_S_MAX, LeaderForwarding
+from dnslb.election.raft.peers.peer_queries import REVISION
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.errors import CommandInDoubt, CommandRefused, InvalidValue, NoLeader, NotLeader
+from dnslb.model.applied_commands import AppliedCommands
 from dnslb.model.command_stamp import Stamp, earliest
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import mono_s
@@ -41,6 +43,11 @@ class CommandRouter:
     forwarding: LeaderForwarding
     run_locally: Perform
     """Runs a command in this process."""
+    _applied: AppliedCommands = field(default_factory=AppliedCommands, init=False)
+
+    def after_event(self) -> None:
+        """Record the commands that this member has just applied."""
+        self._applied.record(self.machine.state.operator, self.node.clock.now().boot)
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
         """Implements `dnslb.ports.Operations.stamp`."""
@@ -58,7 +65,7 @@ class CommandRouter:
     async def _stamp_at(self, leader: str, age_s: float) -> Stamp | None:
         """Return the leader's stamp, or None if it makes none. Raises `NoLeader` or `NotLeader`."""
         if leader == self.node.member.id:
-            return self._stamp_here(age_s)
+            return await self._stamp_here(age_s)
         try:
             text = await self.forwarding.forward_query(leader, STAMP, {"age_s": repr(age_s)})
             return Stamp.from_text(text.decode())
@@ -67,15 +74,40 @@ class CommandRouter:
         except (CommandRefused, InvalidValue):
             return None
 
-    def answer_stamp_query(self, parameters: Mapping[str, str]) -> bytes:
+    async def answer_stamp_query(self, parameters: Mapping[str, str]) -> bytes:
         """Stamp a command that another member has received. Raises `NoLeader`."""
-        return self._stamp_here(float(parameters["age_s"])).to_text().encode()
+        return (await self._stamp_here(float(parameters["age_s"]))).to_text().encode()
 
-    def _stamp_here(self, age_s: float) -> Stamp:
+    def answer_revision_query(self, parameters: Mapping[str, str]) -> bytes:
+        """Return the revision that this member had applied when a command was issued."""
+        issued_boot = self.node.clock.now().boot - float(parameters["age_s"])
+        return b"%d" % self._applied.revision_at(issued_boot)
+
+    async def _stamp_here(self, age_s: float) -> Stamp:
         if (lease := self.elector.steady_lease) is None:
             raise self._no_lease()
         revision = self.machine.state.operator.revision
-        return Stamp.make(revision, lease.token, self.node.clock.now().boot - age_s)
+        stamp = Stamp.make(revision, lease.token, self.node.clock.now().boot - age_s)
+        if self._applied.backdate(stamp) == stamp:
+            return stamp
+        # The former leader applied each command before acknowledging it, and so before this member.
+        return self._applied.backdate(stamp, await self._revision_of_peers(age_s))
+
+    async def _revision_of_peers(self, age_s: float) -> int:
+        """Return the highest revision that a promptly responding member had ``age_s`` ago."""
+        revisions, parameters = [0], {"age_s": repr(age_s)}
+
+        async def query(peer: str) -> None:
+            with suppress(CommandRefused, ValueError):  # Older releases reject the query.
+                revisions.append(
+                    int(await self.forwarding.query_member(peer, REVISION, parameters))
+                )
+
+        with trio.move_on_after(_PROMPT_S):
+            async with trio.open_nursery() as nursery:
+                for peer in sorted(self.node.transport.peers):
+                    nursery.start_soon(query, peer)
+        return max(revisions)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run a command on the leader, retrying for ``timeout_s``. Raises `CommandRefused`."""

@@ -1,7 +1,8 @@
 """Forwards commands and queries from followers to the leader, and serves them on the leader.
 
 Each call sends a command only once. If there is no response, it raises `CommandInDoubt`.
-The member that received the command has already authorized it.
+The member that received the command has already authorized it. If that member stops waiting, for
+example because its client has gone, the leader drops the command too (`safety.md` 5.9).
 """
 
 from __future__ import annotations
@@ -45,6 +46,8 @@ leader.
 
 A response may still come, because the command itself may have caused the leadership transfer.
 """
+CANCEL = "cancel-command"
+"""The path of the notice that the sender no longer waits for an operator command."""
 _REFUSALS = {
     (False, False): CommandRefused,
     (True, False): NoLeader,
@@ -91,7 +94,8 @@ class LeaderForwarding:
         self._oversized_types: set[type[PeerMessage]] = set()
         self._tickets = count(1)
         self._waiting: dict[int, _PendingRequest] = {}
-        self._in_flight_count = 0
+        self._serving: dict[trio.CancelScope, tuple[str, LeaderRequest]] = {}
+        """The requests that this member is serving, each with its sender."""
         self._nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
@@ -206,6 +210,8 @@ class LeaderForwarding:
                 await request.event.wait()
         finally:
             del self._waiting[ticket]
+            if request.answer is None and isinstance(question, OperatorCommandRequest):
+                self.notify(leader, CANCEL, {"ticket": str(ticket)})
         answer = request.answer
         if answer is None and request.own:
             raise CommandRefused(f"no response within {timeout_s:g} s, or the connection was lost")
@@ -220,6 +226,10 @@ class LeaderForwarding:
         if answer.refusal is not None:
             raise _REFUSALS[answer.leaderless, answer.command is not None](answer.refusal)
         return answer
+
+    def notify(self, peer: str, path: str, parameters: Mapping[str, str]) -> None:
+        """Send a notice, as a query whose response is ignored, so that any release can read it."""
+        self.send(peer, ReadRequest(next(self._tickets), path, {**parameters}))
 
     def send(self, peer: str, message: PeerMessage) -> None:
         """Send a message to a peer without waiting; delivery is not guaranteed.
@@ -248,19 +258,30 @@ class LeaderForwarding:
                 if request is not None and request.leader == peer:
                     request.answer = request.answer or message
                     request.event.set()
+            case ReadRequest() if message.path == CANCEL:
+                self._cancel_commands(peer, message.parameters.get("ticket", ""))
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest():
-                if self._nursery is None or self._in_flight_count >= UNDER_WAY_MAX:
+                if self._nursery is None or len(self._serving) >= UNDER_WAY_MAX:
                     busy = f"{UNDER_WAY_MAX} commands are already in progress; try again"
                     self.send(peer, LeaderReply(message.ticket, refusal=busy))
                     return
-                self._in_flight_count += 1
-                self._nursery.start_soon(self._serve, peer, message)
+                scope = trio.CancelScope()
+                self._serving[scope] = peer, message
+                self._nursery.start_soon(self._serve, peer, message, scope)
 
-    async def _serve(self, peer: str, ask: LeaderRequest) -> None:
+    async def _serve(self, peer: str, ask: LeaderRequest, scope: trio.CancelScope) -> None:
         try:
-            self.send(peer, await self._handle_request(ask))
+            with scope:
+                self.send(peer, await self._handle_request(ask))
         finally:
-            self._in_flight_count -= 1
+            del self._serving[scope]
+
+    def _cancel_commands(self, peer: str, ticket: str | None = None) -> None:
+        """Stop running the operator command of ``peer`` that has ``ticket``, or all of them."""
+        for scope, (sender, ask) in self._serving.items():
+            is_selected = sender == peer and ticket in (None, str(ask.ticket))
+            if is_selected and isinstance(ask, OperatorCommandRequest):
+                scope.cancel()
 
     async def _handle_request(self, ask: LeaderRequest) -> LeaderReply:
         member = self._node.member
@@ -287,7 +308,8 @@ class LeaderForwarding:
             return LeaderReply(ask.ticket, command=doubt, refusal=str(refused), leaderless=lost)
 
     def disconnected(self, peer: str) -> None:
-        """Fail all requests that are waiting for a response from ``peer``."""
+        """Fail all requests that wait for a response from ``peer``, and drop its commands."""
+        self._cancel_commands(peer)
         for request in self._waiting.values():
             if request.leader == peer:
                 request.event.set()

@@ -1,7 +1,7 @@
 """Queries that a member sends to its peers for their local alerts and configuration details.
 
 The responses are shown to the operator and rank the leader's successors; no safety rule depends on
-them. A release that does not know a query rejects it.
+getting one. A release that does not know a query rejects it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,9 @@ PROBE = "own-probe"
 """The query path that asks a member to probe the DNS providers; see `successor_probes`."""
 FEATURES = "own-features"
 """The path of the query for the optional messages that a member understands."""
-LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES, CLOCK))
+REVISION = "own-revision"
+"""The path of the query for the revision of the operator state that a member had some time ago."""
+LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES, CLOCK, REVISION))
 ASK_EVERY_S = 5.0
 SHOWN_MAX = 3
 

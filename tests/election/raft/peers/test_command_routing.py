@@ -29,7 +29,81 @@ def make_older(daemon: RaftDaemon) -> None:
     def refuse(parameters: object) -> bytes:
         raise CommandRefused(f"unknown load balancer {STAMP}")
 
-    vars(daemon.member.router).update(answer_stamp_query=refuse, _stamp_here=lambda age_s: None)
+    async def no_stamp(age_s: float) -> None:
+        await trio.lowlevel.checkpoint()
+
+    vars(daemon.member.router).update(
+        answer_stamp_query=refuse, answer_revision_query=refuse, _stamp_here=no_stamp
+    )
+
+
+async def store_drain(leader: RaftDaemon) -> None:
+    stamp = await leader.member.router.stamp(0.0, 5)
+    assert stamp is not None
+    record = CommandRecord(stamp.revision + 1, stamp, "1", "drain", ("x",), None, "eve")
+    await leader.member.store.propose((record,))
+
+
+@pytest.mark.parametrize("others", ["current", "older"])
+async def test_new_leader_stamps_with_the_revision_at_the_time_of_issue(
+    tmp_path: Path, others: str
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        await store_drain(a)
+        await trio.sleep(1)
+        issued = trio.current_time()
+        await trio.sleep(1)
+        await store_drain(a)
+        await a.member.elector.hand_over("b")
+        await trio.sleep(1)
+        c = made.daemons["c"]
+        if others == "older":
+            make_older(a)
+            make_older(c)
+        late = await c.member.router.stamp(trio.current_time() - issued, 5)
+        fresh = await c.member.router.stamp(0.0, 5)
+        assert (late and late.revision, fresh and fresh.revision) == (1, 2)
+
+
+async def test_command_issued_after_an_acknowledgement_is_ordered_by_a_lagging_successor(
+    tmp_path: Path,
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        b = made.daemons["b"]
+        made.isolate(b)
+        await store_drain(a)
+        await trio.sleep(0.001)
+        issued = trio.current_time()
+        await trio.sleep(0.1)
+        made.cut.clear()
+        await trio.sleep(5)
+        await a.member.elector.hand_over("b")
+        stamp = await b.member.router.stamp(trio.current_time() - issued, 5)
+        assert stamp is not None
+        assert stamp.revision == 1
+
+
+@pytest.mark.parametrize("gone", ["client", "follower"])
+async def test_leader_drops_a_forwarded_command_whose_client_has_gone(
+    tmp_path: Path, gone: str
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        await trio.sleep(0.5)
+        b, c, a.works = made.daemons["b"], made.daemons["c"], 5.0
+        kept = [(c, Command("clear", ("y",), "kim"))]
+        if gone == "client":
+            kept.append((b, Command("clear", ("z",), "kim")))
+        async with trio.open_nursery() as nursery:
+            for daemon, command in kept:
+                nursery.start_soon(daemon.member.router.perform, command, 30)
+            if gone == "follower":
+                b.member.forwarding.notify = lambda *_: None  # type: ignore[method-assign]
+            with trio.move_on_after(2):
+                await b.member.router.perform(Command("clear", ("x",), "eve"), 30)
+            if gone == "follower":
+                made.isolate(b)
+        await trio.sleep(10)
+        assert set(a.performed) == {command for _, command in kept}
 
 
 async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_path: Path) -> None:

@@ -1,0 +1,41 @@
+"""Remembers when this instance applied each command, to order commands across leases.
+
+The times in stamps of different leases are not comparable. But a command that any instance had
+applied when another one was issued is the earlier of the two (`safety.md` 5.9).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from dnslb.model.command_stamp import Stamp
+from dnslb.model.operator_commands import HISTORY_MAX, OperatorState
+
+
+class AppliedCommands:
+    """The times at which the operator state reached its recent revisions on this instance."""
+
+    def __init__(self) -> None:
+        self._state = OperatorState()
+        self._revisions: deque[tuple[float, int]] = deque(maxlen=HISTORY_MAX + 1)
+
+    def record(self, state: OperatorState, now_boot: float) -> None:
+        """Record the current operator state. Call this whenever it may have changed."""
+        if state.revision != self._state.revision:
+            self._revisions.append((now_boot, state.revision))
+        self._state = state
+
+    def revision_at(self, boot: float) -> int:
+        """Return the revision that this instance had at ``boot``, or 0 if that is not known."""
+        return next((revision for at, revision in reversed(self._revisions) if at <= boot), 0)
+
+    def backdate(self, stamp: Stamp, known_revision: int = 0) -> Stamp:
+        """Lower a new stamp's revision below the commands of other leases that may be later.
+
+        ``known_revision`` is one that another member had when the stamped command was issued.
+        """
+        known = max(known_revision, self.revision_at(stamp.issued_us / 1e6))
+        for record in self._state.history:
+            if known < record.revision <= stamp.revision and record.stamp.lease != stamp.lease:
+                return stamp._replace(revision=record.revision - 1)
+        return stamp
