@@ -61,6 +61,8 @@ class ApiZone(msgspec.Struct, frozen=True):
     kind: str = ""
     soa_edit_api: str = ""
     """How PowerDNS increments the serial after an API change; empty if it does not."""
+    soa_edit: str = ""
+    """How PowerDNS computes the serial that it serves from the stored one."""
     dnssec: bool = False
     api_rectify: bool = False
     """Whether the zone's API-RECTIFY metadata is 1. False if it is unset, whatever the default."""
@@ -70,6 +72,12 @@ class ApiZone(msgspec.Struct, frozen=True):
     def is_primary(self) -> bool:
         """Whether secondary servers get the zone by zone transfer."""
         return self.kind in ("Master", "Primary")
+
+    @property
+    def serial_rule(self) -> str:
+        """The rule by which an API change sets the serial; ``SOA-EDIT`` defers to `soa_edit`."""
+        rule = self.soa_edit_api.upper()
+        return f"{rule} {self.soa_edit.upper()}" if rule == "SOA-EDIT" else rule
 
 
 class SearchResult(msgspec.Struct, frozen=True):

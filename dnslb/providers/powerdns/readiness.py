@@ -23,6 +23,11 @@ LISTING_AGE_S_MAX = 60.0
 _SECONDARY_KINDS = frozenset({"Slave", "Secondary", "Consumer"})
 _NOTIFY_SETTINGS = ("primary", "master", "secondary", "slave", "forward-notify")
 """PowerDNS starts the thread that sends NOTIFY only if one of these is set."""
+_INCREMENTING_RULES = frozenset(
+    {"DEFAULT", "EPOCH", "INCREASE", "SOA-EDIT-INCREASE"}
+    | {f"SOA-EDIT {rule}" for rule in ("EPOCH", "INCEPTION-INCREMENT", "INCREMENT-WEEKS")}
+)
+"""With any other `ApiZone.serial_rule`, PowerDNS keeps the serial (see its serialtweaker.cc)."""
 _OFF = frozenset({"no", "off", ""})
 
 
@@ -41,10 +46,14 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
         await _check_signing(api, zone, settings_age_s_max)
     if not zone.is_primary:
         return None
-    if not zone.soa_edit_api:
+    if zone.serial_rule not in _INCREMENTING_RULES:
+        setting = f"SOA-EDIT-API is {zone.soa_edit_api!r}"
+        if zone.serial_rule.startswith("SOA-EDIT "):
+            setting += f" and SOA-EDIT is {zone.soa_edit!r}"
+        setting = setting.replace("is ''", "is not set")
         return Blocker(
-            f"PowerDNS does not increment the serial of {name} after API changes, so secondary "
-            "servers never see them",
+            f"PowerDNS does not increment the serial of {name} after API changes ({setting}), so "
+            "secondary servers never see them",
             f"run 'pdnsutil set-meta {name} SOA-EDIT-API DEFAULT'",
         )
     settings = await api.settings.get(settings_age_s_max)

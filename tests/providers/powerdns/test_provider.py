@@ -108,13 +108,34 @@ async def test_secondary_zone_is_refused(pdns: Pdns) -> None:
         await provider(pdns.url).read(ZONE, frozenset({WWW}))
 
 
-async def test_primary_zone_without_soa_edit_api_is_reported_as_blocked(pdns: Pdns) -> None:
+@pytest.mark.parametrize(
+    ("soa_edit_api", "soa_edit", "is_ready"),
+    [
+        ("DEFAULT", "", True),
+        ("increase", "", True),
+        ("SOA-EDIT-INCREASE", "", True),
+        ("SOA-EDIT", "INCREMENT-WEEKS", True),
+        ("", "", False),
+        ("INCEPTION-INCREMENT", "", False),
+        ("SOA-EDIT", "", False),
+        ("SOA-EDIT", "NONE", False),
+        ("SOA-EDIT", "INCEPTION-EPOCH", False),
+    ],
+)
+async def test_primary_zone_is_ready_only_if_a_write_increases_its_serial(
+    pdns: Pdns, soa_edit_api: str, soa_edit: str, is_ready: bool
+) -> None:
     pdns.add(ZONE, MARKER, kind="Master")
+    pdns.ask("PUT", f"/{ZONE}.", {"soa_edit_api": soa_edit_api, "soa_edit": soa_edit})
     it = provider(pdns.url)
-    assert (await it.read(ZONE, frozenset({WWW}))).blockers == {}
-    pdns.ask("PUT", f"/{ZONE}.", {"soa_edit_api": ""})
-    blocker = (await it.read(ZONE, frozenset({WWW}))).blockers[WWW, "A"]
-    assert "pdnsutil set-meta example.org SOA-EDIT-API" in blocker.fix
+    await write(it, None, BEFORE)
+    serial = pdns.ask("GET", f"/{ZONE}.")["serial"]
+    await write(it, BEFORE, AFTER)
+    assert pdns.records(ZONE)[WWW, "A"] == (60, list(AFTER.values))
+    assert (pdns.ask("GET", f"/{ZONE}.")["serial"] > serial) == is_ready
+    blocker = (await it.read(ZONE, frozenset({WWW}))).blockers.get(BEFORE.key)
+    assert (blocker is None) == is_ready
+    assert is_ready or "pdnsutil set-meta example.org SOA-EDIT-API" in blocker.fix
 
 
 async def test_zone_with_underscore_and_mixed_case_is_found(pdns: Pdns) -> None:
