@@ -190,13 +190,14 @@ def test_a_canary_is_written_measured_and_removed(check: Check, held: str | None
     assert code == 0, shown
     measured = shown["canary"]
     assert (measured["zone"], measured["left"]) == (ZONE, None)
-    for key in ("write_seconds", "readable_seconds", "delete_seconds"):
+    for key in ("write_seconds", "readable_seconds", "withdraw_seconds", "delete_seconds"):
         assert 0 < measured[key] < 10
     assert measured["ttl_asked"] == measured["ttl_stands"] == 1
     if isinstance(ground, BindGround):
         assert measured["fence"] == "holds"
-        (served,) = measured["served"]
-        assert served["seconds"] < 10
+        for step in ("served", "withdrawn", "deleted"):
+            (server,) = measured[step]
+            assert server["seconds"] < 10
     else:
         assert measured["fence"] == "compared"
         (fencing,) = (one for one in shown["findings"] if "former leader" in one["sentence"])
@@ -255,7 +256,7 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
 # ------------------------------------------------------------------------- when things go wrong
 
 
-@pytest.mark.parametrize("step", ["_take_token", "_create", "_wait_readable", "_try_fence"])
+@pytest.mark.parametrize("step", ["_take_token", "_create", "_publish", "_withdraw", "_try_fence"])
 def test_an_interrupted_canary_is_removed(
     check: Check, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
@@ -378,6 +379,42 @@ def test_ineffective_fencing_is_an_error(check: Check, monkeypatch: pytest.Monke
     assert (code, shown["canary"]["fence"]) == (1, "broken")
     assert check.ground.values(CANARY) == set()
     assert check.ground.markers() == []
+
+
+def test_wildcard_answer_after_the_deletion_is_correct(
+    named: StartNamed, tmp_path: Path, capsys: Captured
+) -> None:
+    check = Check(BindGround(tmp_path, named), tmp_path, capsys)
+    check.ground.set_values(f"*.{ZONE}", canary.ADDRESS)
+    code, shown = check.json("--canary", CANARY)
+    assert (code, shown["canary"]["deleted"][0]["sentence"]) == (0, "returns 192.0.2.1 (TTL 60)")
+
+
+@pytest.mark.parametrize(
+    ("more_changes", "level", "text"),
+    [(0, "warning", "lags behind"), (9, "error", "did not drop the withdrawn address 192.0.2.3")],
+)
+def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_lags(
+    named: StartNamed,
+    tmp_path: Path,
+    capsys: Captured,
+    more_changes: int,
+    level: str,
+    text: str,
+) -> None:
+    check = Check(BindGround(tmp_path, named), tmp_path, capsys)
+    (tmp_path / "copy").mkdir()
+    copy = BindGround(tmp_path / "copy", named)
+    copy.set_values(CANARY, canary.ADDRESS, canary.WITHDRAWN, ttl=1)
+    for number in range(more_changes):
+        copy.set_values(f"other{number}.{ZONE}", "198.51.100.1")
+    servers = [f"127.0.0.1:{one.named.port}" for one in (check.ground, copy)]
+    _, shown = check.json("--canary", CANARY, f"-verify-servers={','.join(servers)}")
+    (finding,) = (one for one in shown["findings"] if one["level"] in ("warning", "error"))
+    assert finding["level"] == level
+    assert finding["sentence"].startswith(f"{servers[1]} {text}")
+    assert f"{servers[1]} may still return the test record" in shown["findings"][-1]["sentence"]
+    assert check.ground.values(CANARY) == set()
 
 
 def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: Captured) -> None:

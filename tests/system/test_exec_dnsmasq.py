@@ -79,6 +79,9 @@ def test_canary_passes_with_dnsmasq(stage: Stage) -> None:
         "check", "provider", "-cfg", str(stage.config), "--canary", "canary.example.org"
     )
     assert done.returncode == 0, done.stdout + done.stderr
+    assert "dropped the withdrawn address 192.0.2.3" in done.stdout
+    assert "dropped the deleted test record after" in done.stdout
+    assert done.stdout.count("serves the test record with a TTL of 60 s") == 1
     assert (stage.directory / "hosts.d/x").read_text() == ""
 
 

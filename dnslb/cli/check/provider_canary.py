@@ -1,5 +1,7 @@
-"""The ``--canary`` test: writes a test record, reads it back, queries the name servers, and deletes
-it.
+"""The ``--canary`` test: rehearses a failover with a test record.
+
+It publishes two addresses, withdraws one and deletes the record. After each step, it reads the
+record back and queries the name servers.
 
 Each step is timed. The test is safe to run beside the daemon: it reuses the zone's ownership
 marker, and creates one only if there is none. It writes only to a name without records, and removes
@@ -16,42 +18,49 @@ from typing import Any
 
 import trio
 
+from dnslb.cli.check.canary_servers import POLL_BACKOFF, CanaryServers, format_ms
 from dnslb.cli.check.provider_readonly import Level, ProviderFinding, ReportFinding
 from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
-from dnslb.errors import DnslbError, FenceLost, ProviderConflict, ProviderError, ProviderRefusal
+from dnslb.errors import (
+    DnslbError,
+    FenceLost,
+    ProviderConflict,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import NOBODYS_EPOCH, FencingToken
 from dnslb.model.names import MARKER_LABEL, plain_name
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
-from dnslb.verify.dns_query import DnsQueryClient, NameServer, Question, Records
-from dnslb.verify.servers import NameServersUnknown
+from dnslb.verify.servers import NameServersUnknown, ZoneServers
 
-ADDRESS, ANOTHER = "192.0.2.1", "192.0.2.2"
+ADDRESS, ANOTHER, WITHDRAWN = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 """Documentation addresses (RFC 5737), which reach no host.
 
-`ANOTHER` is only written with a wrong fencing token, and so should never appear in DNS.
+The test publishes `ADDRESS` and `WITHDRAWN`. `ANOTHER` is only written with a wrong fencing token,
+and so should never appear in DNS.
 """
+_OWN_ADDRESSES = frozenset({ADDRESS, ANOTHER, WITHDRAWN})
 TTL_S, TTL_S_USUAL = 1, 60
 """The TTL to try first, and the fallback if the provider rejects it."""
 READABLE_S_MAX = 60.0
-ANSWER_S_MAX = 2.0
 CLEAN_S_MAX = 90.0
 CLOSE_S_MAX = 1.0
 SETTLE_S = 1.0
 """The minimum time to wait for a write with an unknown outcome to take effect."""
-_POLL_BACKOFF = Backoff(first_s=0.02, max_s=1.0, factor=1.5, jitter=0.0)
 _AGAIN = Backoff(first_s=0.5, max_s=10.0, jitter=0.0)
 
 
 class CanaryTest:
     """One test write of a temporary record (the canary) to one DNS provider.
 
-    `run` obtains a fencing token, creates the record, measures how fast it propagates, and always
-    cleans up. After any write the record is assumed to exist until it is known to be gone, so
-    cleanup also covers writes with an unknown outcome.
+    `run` obtains a fencing token, performs the three steps, and always cleans up. After any write
+    the record is assumed to exist until it is known to be gone, so cleanup also covers writes with
+    an unknown outcome.
     """
 
     def __init__(
@@ -79,7 +88,10 @@ class CanaryTest:
         self._is_outcome_unknown = False
         # Whether the TXT record of the condition probe may exist.
         self._txt_may_exist = False
-        self._is_zone_served = False
+        # The addresses that the test record had when it was last read.
+        self._last_values: tuple[str, ...] = ()
+        # The name servers that were last seen returning a removed address.
+        self._stale_servers: tuple[str, ...] = ()
         # The provider's notices that were reported; creating and deleting can yield the same one.
         self._notices: set[str] = set()
         self._cleanup_error = "it was interrupted"
@@ -99,7 +111,7 @@ class CanaryTest:
             try:
                 with self._work_scope:
                     await self._take_token()
-                    await self._measure(nursery)
+                    await self._measure(await self._find_servers())
             except DnslbError as error:
                 self._report("error", str(error))
             finally:
@@ -150,10 +162,8 @@ class CanaryTest:
         reading = await self._provider.read(zone, frozenset({name}))
         if reading.rrsets or reading.cnames:
             hint = ""
-            if any(rrset.values == (ADDRESS,) for rrset in reading.rrsets.values()):
-                hint = (
-                    f" ({ADDRESS} may be left over from a killed canary test; remove it manually)"
-                )
+            if any(_OWN_ADDRESSES.issuperset(rrset.values) for rrset in reading.rrsets.values()):
+                hint = " (it may be left over from a killed canary test; remove it manually)"
             raise DnslbError(f"--canary: {name} already exists; choose an unused name{hint}")
         self.measured["zone"] = zone
         return zone
@@ -181,28 +191,85 @@ class CanaryTest:
 
     # ------------------------------------------------------------------------------- measuring
 
-    async def _measure(self, nursery: trio.Nursery) -> None:
-        took_s = await self._create()
-        began_mono, asked = self._mono(), trio.Event()
-        self._record_result("write_seconds", took_s, f"test record written in {_ms(took_s)}")
-        nursery.start_soon(self._query_servers, began_mono, asked)
-        await self._wait_readable(began_mono)
+    async def _find_servers(self) -> CanaryServers:
+        """Return the name servers that dnslb verifies, which may be none."""
+        client, finder = factory.make_dns_clients(self._config, self._publication)
+        found = ZoneServers(())
+        if not self._config.verify.enabled:
+            self._report("ok", "name servers were not queried, since verify-servers is off")
+        else:
+            try:
+                found = await finder.find(self._zone)
+            except NameServersUnknown as why:
+                self._report(
+                    "warning",
+                    f"cannot check whether the name servers return the test record: {why}",
+                )
+        for sentence in found.left_out:
+            self._report("warning", f"skipped a name server: {sentence}")
+        return CanaryServers(
+            client=client,
+            servers=found.servers,
+            zone=self._zone,
+            key=self._key,
+            timeout_s=self._config.verify.timeout_s,
+            is_transferred=self._publication.is_transferred(self._zone),
+            clock=self._clock,
+            report=self._report,
+        )
+
+    async def _measure(self, servers: CanaryServers) -> None:
+        await self._publish(servers)
+        await self._withdraw(servers)
         await self._try_fence()
         await self._try_condition()
-        await asked.wait()
-        took_s = await self._delete()
-        self._record_result("delete_seconds", took_s, f"test record deleted in {_ms(took_s)}")
+        await servers.before_write()
+        took_s, began_mono = await self._delete(), self._mono()
+        self._record_result("delete_seconds", took_s, f"test record deleted in {format_ms(took_s)}")
+        self.measured["deleted"] = await servers.removed(ADDRESS, None, began_mono)
+        self._stale_servers = tuple(map(str, servers.stale))
+
+    async def _publish(self, servers: CanaryServers) -> None:
+        await servers.before_write()
+        took_s, began_mono = await self._create(), self._mono()
+        self._record_result("write_seconds", took_s, f"test record written in {format_ms(took_s)}")
+        rrset = await self._wait_readable(ADDRESS, WITHDRAWN)
+        assert rrset is not None
+        took_s = self._mono() - began_mono
+        sentence = f"test record read back after {format_ms(took_s)}"
+        self._record_result("readable_seconds", took_s, sentence)
+        asked = self.measured["ttl_asked"]
+        sentence = f"requested a TTL of {asked} s; the provider stored {rrset.ttl} s"
+        level: Level = "ok" if rrset.ttl == asked else "warning"
+        self._record_result("ttl_stands", rrset.ttl, sentence, level)
+        self.measured["served"] = await servers.published(rrset, began_mono)
+
+    async def _withdraw(self, servers: CanaryServers) -> None:
+        await servers.before_write()
+        try:
+            took_s = await self._write(self._canary_rrset(self.measured["ttl_asked"], ADDRESS))
+            began_mono, rrset = self._mono(), await self._wait_readable(ADDRESS)
+        except ProviderError as error:
+            raise DnslbError(
+                f"withdrawing {WITHDRAWN} from the test record failed, and a failover makes the "
+                f"same kind of change: {error}"
+            ) from error
+        sentence = f"{WITHDRAWN} withdrawn from the test record in {format_ms(took_s)}"
+        self._record_result("withdraw_seconds", took_s, sentence)
+        if rrset is not None and rrset.ttl != self.measured["ttl_stands"]:
+            self._report("warning", f"the withdrawal changed the stored TTL to {rrset.ttl} s")
+        self.measured["withdrawn"] = await servers.removed(WITHDRAWN, rrset, began_mono)
 
     async def _create(self) -> float:
         ttl = max(TTL_S, self._provider.capabilities.ttl_min)
         try:
-            return await self._write(self._canary_rrset(ADDRESS, ttl))
+            return await self._write(self._canary_rrset(ttl, ADDRESS, WITHDRAWN))
         except ProviderRefusal as error:
             if ttl >= TTL_S_USUAL:
                 raise
             refusal = error
         # Retry with the usual TTL, to find out whether the short TTL caused the refusal.
-        took_s = await self._write(self._canary_rrset(ADDRESS, TTL_S_USUAL))
+        took_s = await self._write(self._canary_rrset(TTL_S_USUAL, ADDRESS, WITHDRAWN))
         self._report(
             "warning",
             f"the provider accepted the test record only with a TTL of {TTL_S_USUAL} s; a TTL of "
@@ -210,27 +277,21 @@ class CanaryTest:
         )
         return took_s
 
-    async def _wait_readable(self, began_mono: float) -> None:
-        attempt, rrset = 0, None
+    async def _wait_readable(self, *addresses: str) -> RRset | None:
+        """Return the test record once it has exactly these addresses; None once it is gone."""
+        attempt = 0
         with trio.move_on_after(READABLE_S_MAX):
-            while (rrset := await self._read()) is None:
+            while True:
+                rrset = await self._read()
+                if set(self._last_values) == set(addresses):
+                    return rrset
                 attempt += 1
-                await trio.sleep(_POLL_BACKOFF.delay_s(attempt, 0.0))
-        if rrset is None:
-            self._report(
-                "error",
-                f"the test record still cannot be read back {READABLE_S_MAX:g} s after it was "
-                "written",
-            )
-            return
-        took_s = self._mono() - began_mono
-        self._record_result(
-            "readable_seconds", took_s, f"test record read back after {_ms(took_s)}"
+                await trio.sleep(POLL_BACKOFF.delay_s(attempt, 0.0))
+        raise ProviderTemporary(
+            f"{READABLE_S_MAX:g} s after the write, the provider returns "
+            f"{', '.join(self._last_values) or 'no test record'} instead of "
+            f"{', '.join(addresses) or 'no test record'}"
         )
-        asked = self.measured["ttl_asked"]
-        sentence = f"requested a TTL of {asked} s; the provider stored {rrset.ttl} s"
-        level: Level = "ok" if rrset.ttl == asked else "warning"
-        self._record_result("ttl_stands", rrset.ttl, sentence, level)
 
     async def _try_fence(self) -> None:
         """Write with a token that no instance holds, and report whether the write was rejected."""
@@ -246,7 +307,7 @@ class CanaryTest:
             return
         stranger = self._token._replace(nonce=secrets.token_hex(8))
         try:
-            await self._write(self._canary_rrset(ANOTHER, self.measured["ttl_asked"]), stranger)
+            await self._write(self._canary_rrset(self.measured["ttl_asked"], ANOTHER), stranger)
         except FenceLost:
             self._report_refused_write()
         except ProviderError as error:
@@ -294,84 +355,21 @@ class CanaryTest:
             level: Level = "ok" if verdict == "holds" else "warning"
             self._record_result("condition", verdict, sentence, level)
 
-    async def _query_servers(self, began_mono: float, asked: trio.Event) -> None:
-        self.measured["served"] = []
-        try:
-            await self._measure_propagation(began_mono, self.measured["served"])
-        finally:
-            asked.set()
-
-    async def _measure_propagation(self, began_mono: float, served: list[dict[str, Any]]) -> None:
-        if not self._config.verify.enabled:
-            self._report("ok", "name servers were not queried, since verify-servers is off")
-            return
-        exchange, finder = factory.make_dns_clients(self._config, self._publication)
-        try:
-            found = await finder.find(self._zone)
-        except NameServersUnknown as why:
-            self._report(
-                "warning", f"cannot check whether the name servers return the test record: {why}"
-            )
-            return
-        for sentence in found.left_out:
-            self._report("warning", f"skipped a name server: {sentence}")
-
-        async def ask(server: NameServer) -> None:
-            took_s, last = await self._wait_served(exchange, server, began_mono)
-            served.append({"server": str(server), "seconds": took_s, "sentence": last})
-            if took_s is None:
-                self._report(
-                    "warning",
-                    f"{server} did not return the test record within "
-                    f"{self._config.verify.timeout_s:g} s; it {last}. Check that it serves the "
-                    "data that dnslb writes. If it is a secondary, check NOTIFY and zone "
-                    "transfers to it",
-                )
-            else:
-                self._report("ok", f"{server} returned the test record after {_ms(took_s)}")
-
-        async with trio.open_nursery() as nursery:
-            for server in found.servers:
-                nursery.start_soon(ask, server)
-        if self._is_zone_served and all(one["seconds"] is None for one in served):
-            self._report(
-                "error",
-                "no name server returned the test record within "
-                f"{self._config.verify.timeout_s:g} s (verify-timeout), so a failover would "
-                "take longer than that to reach clients",
-            )
-
-    async def _wait_served(
-        self, exchange: DnsQueryClient, server: NameServer, began_mono: float
-    ) -> tuple[float | None, str]:
-        """Query a server until it returns the record.
-
-        Returns the elapsed seconds, or None on timeout, and a description of its last response.
-        """
-        attempt, last = 0, "did not respond"
-        with trio.move_on_after(self._config.verify.timeout_s):
-            while True:
-                answer = await exchange.ask(server, Question(*self._key), ANSWER_S_MAX)
-                last = str(answer)
-                self._is_zone_served |= isinstance(answer, Records)
-                if isinstance(answer, Records) and answer.values == (ADDRESS,):
-                    return self._mono() - began_mono, last
-                attempt += 1
-                await trio.sleep(_POLL_BACKOFF.delay_s(attempt, 0.0))
-        return None, last
-
     # ------------------------------------------------------------------------ reads and writes
 
-    def _canary_rrset(self, address: str, ttl: int) -> RRset:
+    def _canary_rrset(self, ttl: int, *addresses: str) -> RRset:
         self.measured["ttl_asked"] = ttl
-        return RRset(self._key, ttl, (address,))
+        return RRset(self._key, ttl, addresses)
 
     async def _read(self) -> RRset | None:
         reading = await self._provider.read(self._zone, frozenset({self._name}))
-        return reading.rrsets.get(self._key)
+        rrset = reading.rrsets.get(self._key)
+        self._last_values = rrset.values if rrset else ()
+        return rrset
 
     async def _delete(self) -> float:
         took_s = await self._write(None)
+        await self._wait_readable()
         self._record_may_exist = self._is_outcome_unknown = False
         return took_s
 
@@ -384,7 +382,7 @@ class CanaryTest:
         token = token or self._token
         reading = await self._provider.read(self._zone, frozenset({self._name}))
         before = reading.rrsets.get(self._key)
-        if before is not None and not {ADDRESS, ANOTHER}.issuperset(before.values):
+        if before is not None and not _OWN_ADDRESSES.issuperset(before.values):
             raise ProviderConflict(f"another writer changed {self._key}")
         if before is None and wanted is None:
             raise ProviderConflict(f"another writer removed {self._key}")
@@ -483,7 +481,8 @@ class CanaryTest:
             self._report(
                 "error",
                 f"the test record could not be removed ({self._cleanup_error}), so {self._key} "
-                f"{ADDRESS} may be left in {self._zone}; remove it manually",
+                f"{', '.join(self._last_values) or ADDRESS} may be left in {self._zone}; remove it "
+                "manually",
             )
         if self._txt_may_exist:
             self.measured["left"] = self._name
@@ -500,7 +499,11 @@ class CanaryTest:
                 f"yourself, run 'dnslb fence reset {self._zone} --config FILE'",
             )
         if not self._record_may_exist and not self._txt_may_exist and self._created_marker is None:
-            self._report("ok", "the canary test left nothing behind")
+            where = ""
+            if self._stale_servers:
+                stale = ", ".join(self._stale_servers)
+                where = f" at the provider, but {stale} may still return the test record"
+            self._report("ok", f"the canary test left nothing behind{where}")
 
     # -------------------------------------------------------------------------------- telling
 
@@ -513,7 +516,3 @@ class CanaryTest:
 
     def _mono(self) -> float:
         return self._clock.now().mono
-
-
-def _ms(seconds: float) -> str:
-    return f"{seconds * 1000:.0f} ms" if seconds < 10 else f"{seconds:.0f} s"

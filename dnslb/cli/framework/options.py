@@ -55,8 +55,8 @@ CANARY: Flag[str | None] = Flag(
     "canary",
     TEXT.with_placeholder("NAME"),
     None,
-    "also create and delete a test record at NAME, and measure how long that takes; NAME must "
-    "be unused",
+    "also rehearse a failover with a test record at NAME, and measure how long that takes; NAME "
+    "must be unused",
 )
 CHECK: Flag[bool] = Flag("check", SWITCH, False, "also exit with 1 if there is a critical problem")
 APPLY: Flag[str | None] = Flag(

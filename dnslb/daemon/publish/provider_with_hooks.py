@@ -58,6 +58,8 @@ class ProviderBundle:
     serials: Callable[[str], tuple[int, int] | None] = lambda zone: None
     """Returns the oldest known and the latest serial of a zone's file, or None if it has no file.
     """
+    is_transferred: Callable[[str], bool] = lambda zone: False
+    """Returns whether secondary servers would get a zone, once read, by zone transfer."""
     primary: Callable[[], tuple[str, int] | None] = lambda: None
     """Returns the host and port of the name server that receives the writes, if there is one."""
     key: Callable[[], Signer | None] = lambda: None

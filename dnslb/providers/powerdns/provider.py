@@ -68,6 +68,8 @@ class PowerDnsService:
     ) -> None:
         # The host names of each zone's name servers, as of its last read.
         self.name_servers: dict[str, tuple[str, ...]] = {}
+        # Whether each zone was a primary zone at its last read.
+        self.is_primary: dict[str, bool] = {}
         self.key, self.key_file = key, key_file
         self._api = PowerDnsApi(
             http_api.JsonApi(
@@ -116,6 +118,7 @@ class PowerDnsService:
             if (name := normalize_name(rrset.name)) in names or name == zone
             for content in rrset.enabled
         ]
+        self.is_primary[zone] = reading.zone.is_primary
         self.name_servers[zone] = tuple(
             normalize_name(one.value) for one in records if one.rtype == "NS" and one.name == zone
         )
@@ -152,7 +155,7 @@ class PowerDnsService:
         if not read.is_primary:
             return
         await self._notify(read)
-        if read.soa_edit_api.upper() == "EPOCH":
+        if read.serial_rule in ("EPOCH", "SOA-EDIT EPOCH"):
             # Wait a second, because the zone's serial is the Unix time. A second change within the
             # same second would not raise the serial, so secondaries could miss that change.
             await trio.sleep(1)
@@ -202,6 +205,10 @@ class PowerDnsProvider(ServiceProvider):
         capabilities = Capabilities(write_s_max=http_api.WRITE_S_MAX, verifiable=True)
         super().__init__(service, owner_id, capabilities, clock=clock)
         self._powerdns = service
+
+    def is_transferred(self, zone: str) -> bool:
+        """Return whether the zone was a primary zone at its last read."""
+        return self._powerdns.is_primary.get(zone, False)
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the host names of the zone's name servers, reading the zone only if not cached."""
