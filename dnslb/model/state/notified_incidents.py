@@ -1,4 +1,4 @@
-"""Stored incidents, which prevent duplicate notifications after a restart or leader change."""
+"""Stored incidents, which stay open through restarts and leader changes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,11 @@ from dnslb.model.views.status import Severity
 
 @dataclass(frozen=True, slots=True)
 class Incident:
-    """A group of alerts that began together and were sent in one notification."""
+    """A root cause and its consequences, from its first notification until it has resolved.
+
+    What describes it is fixed when it opens, and changes only if a warning becomes critical. Older
+    releases store only some of the fields.
+    """
 
     id: str
     severity: Severity
@@ -17,6 +21,18 @@ class Incident:
     summary: str
     """A one-line description for the notification."""
     problems: tuple[tuple[str, str, Severity], ...]
-    """The kind, subject and last notified severity of each alert that is still active."""
+    """The kind, subject and highest severity of each of its alerts; empty once it has resolved."""
     title: str = ""
-    """The title and subject under which it was last notified; "" if an older release sent it."""
+    """The title and subject of its root cause, as a phrase."""
+    kind: str = ""
+    """The alert kind of its root cause."""
+    subject: str = ""
+    """What its root cause is about, for display; "" if that adds nothing to the title."""
+    others: int = 0
+    """The number of other alerts with which it opened."""
+    evidence: tuple[str, ...] = ()
+    """Digests of what identifies its cause, such as the provider's error."""
+    unsent: int = 0
+    """The number of its changes that no firing notification has delivered yet."""
+    sent_wall: float = 0.0
+    """When its latest firing notification was delivered; 0 if that is not known."""
