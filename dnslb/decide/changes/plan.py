@@ -17,6 +17,7 @@ from dnslb.decide.changes.record_diff import (
     matches_our_write,
     owned_from_existing,
 )
+from dnslb.decide.changes.rejected_adoption import is_adoption_rejected
 from dnslb.decide.changes.rewrite_backoff import RepairBackoff
 from dnslb.decide.changes.withdrawals import (
     UNKNOWN_HEALTH_RULES,
@@ -174,7 +175,11 @@ def _release_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> N
         gone = episode.addresses - set(existing.values if existing else ())
         recovered = balancer.healthy.intersection(balancer.desired.addresses)
         decisions.guard.release_held(key, recovered | gone)
-    if existing and is_adoptable(balancer, zone, existing, decisions.owned.get(key)):
+    if (
+        existing
+        and is_adoptable(balancer, zone, existing, decisions.owned.get(key))
+        and not is_adoption_rejected(draft, balancer, key)
+    ):
         decisions.set_owned(key, owned_from_existing(zone.name, existing, None))
 
 
@@ -184,6 +189,8 @@ def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None
     known = decisions.owned.get(key)
     if balancer.desired.mirrors_dns and not matches_our_write(existing, known):
         return  # The desired addresses were copied from DNS, so the match proves nothing.
+    if known is None and is_adoption_rejected(draft, balancer, key):
+        return
     draft.rewrites.note_reverted(key)
     if existing is None:
         decisions.set_absent(key)

@@ -42,6 +42,9 @@ def lapsed_rejections(
 
     def has_lapsed(rejection: Approval) -> bool:
         name, kind = rejection.lb, rejection.kind
+        if name in unmanaged and kind in ("first-contact", ""):
+            # Otherwise the record could be adopted, which would apply the rejected change.
+            return False
         if not name:
             return all(is_known(one, kind) for one in context.balancers)
         if kind == "withdrawal" and not any(
@@ -56,4 +59,8 @@ def lapsed_rejections(
         return is_known(name, kind)
 
     held = writer.queue.held
+    # A rejection without a name, from a release before 0.4.0, may be about any unmanaged record.
+    unmanaged = {
+        name for one in held.values() if one.kind == "first-contact" for name in (one.lb, "")
+    }
     return [id_ for id_, one in operator.dropped.items() if id_ not in held and has_lapsed(one)]

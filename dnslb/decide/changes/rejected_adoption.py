@@ -1,0 +1,33 @@
+"""Keeps adoption from applying a change that an operator has rejected (`safety.md` 3.3).
+
+An unmanaged RRset that is not adopted has its change held again, with the same id. `adopt-existing`
+lifts that hold, whether or not the change was rejected.
+"""
+
+from __future__ import annotations
+
+from dnslb.decide.changes.held_changes import ownership_id
+from dnslb.decide.changes.record_diff import diff_load_balancer
+from dnslb.decide.changes.zone_plan import ZoneDraft
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.model.dns.records import RRsetKey
+
+
+def is_adoption_rejected(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> bool:
+    """Return whether adopting an unmanaged RRset could apply a rejected change, now or later."""
+    zone, inputs = draft.zone, draft.inputs
+    rejections = inputs.operator.dropped
+    # Releases before 0.4.0 stored only the id of a rejected change.
+    subjects = {(one.lb, one.kind) for one in rejections.values()}
+    is_named = (key.name, "first-contact") in subjects
+    if not (is_named or ("", "") in subjects):
+        return False
+    if balancer.unknown:
+        return True  # The change is not known until every address has a health state.
+    ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
+    different, _ = diff_load_balancer(balancer, zone, inputs.decisions.owned, ttl_min)
+    # A failover would also write the TTL, whose change may have been rejected on its own.
+    changes = (one for d in different if d.key == key for one in (d, d._replace(wanted=d.before)))
+    return any(
+        is_named or ownership_id("first-contact", zone.name, one) in rejections for one in changes
+    )
