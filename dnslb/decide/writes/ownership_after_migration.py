@@ -162,7 +162,8 @@ class RelocatedOwnership:
             if key.name in seen and not matches_our_write(zone.rrsets.get(key), one)
         }
         same = known.keys() - changed
-        has_proof = any(known[key].values for key in same if key.name in seen)
+        # An absent RRset proves nothing. One that matches an unconfirmed write of ours does.
+        has_proof = any(key in zone.rrsets for key in same if key.name in seen)
         self._resolve_ownership(zone, same if has_proof else frozenset(), now)
 
     def _resolve_ownership(self, zone: ZoneState, ours: AbstractSet[RRsetKey], now: Now) -> None:

@@ -171,6 +171,21 @@ def test_shared_directory_at_another_path_is_recognized_by_its_records(
     assert world.dns(NAME) == (THREE[1:] if stands == THREE else stands)
 
 
+@pytest.mark.parametrize("stands", [THREE, (*THREE[:2], FOREIGN)])
+def test_without_a_marker_the_unconfirmed_first_write_of_the_last_leader_is_recognized(
+    stands: tuple[str, ...],
+) -> None:
+    before = world_at("a", StoredState(), capabilities=SHARED)
+    before.slow = True
+    run(before.start())
+    (owned,) = before.state.checkpoint.owned.values()
+    assert (owned.values, owned.intended) == ((), THREE)
+    world = world_at("b", before.state, capabilities=SHARED)
+    world.publish(NAME, *stands)
+    run(world.start(), THREE[0])
+    assert world.dns(NAME) == (THREE[1:] if stands == THREE else stands)
+
+
 def test_follower_shows_records_published_by_a_member_with_another_location() -> None:
     """Members of one cluster may have keys and mount paths of their own."""
     world = world_at("b", left_at("a"), capabilities=MARKED)
