@@ -336,6 +336,8 @@ def _events(sight: WatchState, after: int) -> list[dict[str, object]]:
 
 
 ASK_EVERY_S, ASK_S_MAX = 1.0, 0.5
+CURRENT_S = 3.0
+"""How long the leader's last response counts as current; enough to bridge an election."""
 ForwardToLeader = Callable[[str, Mapping[str, str]], Awaitable[bytes | None]]
 """Forwards a read request (path and parameters) to the leader and returns the response body.
 
@@ -356,14 +358,15 @@ class LeaderCache:
     """A follower's cache of what only the leader knows: its DNS changes and what DNS serves.
 
     The leader is polled at most once per second, with a short timeout, and its last response is
-    used in between. ``elsewhere`` is None if there are no other instances.
+    used in between, for at most `CURRENT_S`. After that, only its applied changes are kept, and the
+    member reports its own view of DNS. ``elsewhere`` is None if there are no other instances.
     """
 
     def __init__(self, elsewhere: ForwardToLeader | None, cluster: Cluster, clock: Clock) -> None:
         self._elsewhere = elsewhere
         self._cluster = cluster
         self._clock = clock
-        self._queried_at = float("-inf")
+        self._queried_at = self._changes_at = self._answers_at = float("-inf")
         self._known: list[messages.Change] | None = None
         self._leader_changes_json = b"[]"
         self._last_leader: tuple[str, str] | None = None
@@ -419,6 +422,12 @@ class LeaderCache:
                 self._known = self._known if said == self._known else said
                 answers = None if said is None else await self._fetch_served_dns(self._elsewhere)
                 self.answers = self.answers if answers == self.answers else answers
+                self._answers_at = now
+        if now > self._answers_at + CURRENT_S:
+            self.answers = None
+        if self._known and now > self._changes_at + CURRENT_S:
+            applied = [change for change in self._known if change.get("applied_at")]
+            self._known = self._known if applied == self._known else applied
         return self._known
 
     async def _fetch_served_dns(self, elsewhere: ForwardToLeader) -> messages.Answers | None:
@@ -441,7 +450,10 @@ class LeaderCache:
                 break
             except CommandRefused:
                 continue
-            return value if value is None or isinstance(value, list) else self._known
+            if value is None or isinstance(value, list):
+                self._changes_at = self._clock.now().mono
+                return value
+            break
         return self._known
 
 

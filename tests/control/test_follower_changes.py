@@ -12,11 +12,18 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.api.messages import Answers, DeadInDns
+from dnslb.api.messages import Answers, DeadInDns, Impact
 from dnslb.control.handlers import ControlHandlers
 from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
-from dnslb.control.watch import ASK_EVERY_S, ASK_S_MAX, HEARTBEAT_S, LeaderCache, WatchStreams
+from dnslb.control.watch import (
+    ASK_EVERY_S,
+    ASK_S_MAX,
+    CURRENT_S,
+    HEARTBEAT_S,
+    LeaderCache,
+    WatchStreams,
+)
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.journal.queries import JournalArchive
 from dnslb.model.election.cluster import ClusterView
@@ -49,6 +56,8 @@ class Leader:
     async def __call__(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
         if path == "/v1/answers":
             await trio.lowlevel.checkpoint()
+            if self.gone:
+                raise NoLeader("no leader is known")
             if self.answers is None:
                 raise CommandRefused("unknown load balancer answers; see dnslbctl endpoints")
             return json.dumps(self.answers).encode()
@@ -136,7 +145,7 @@ async def test_leader_requests_are_cached_and_time_limited(autojump_clock: Clock
 
 
 @pytest.mark.parametrize("how", ["refuses", "none", "nonsense"])
-async def test_last_leader_response_is_kept_while_leader_is_unreachable(
+async def test_last_leader_response_is_kept_during_a_short_interruption(
     autojump_clock: Clock, how: str
 ) -> None:
     leader, shown, clock = Leader(), follower(), FakeClock()
@@ -151,6 +160,34 @@ async def test_last_leader_response_is_kept_while_leader_is_unreachable(
         leader.changes = {"no": "list"}  # type: ignore[assignment]
     assert await led.poll_changes() is first
     assert len(leader.asked) == (1 if how == "none" else 2)
+
+
+@pytest.mark.parametrize("how", ["refuses", "none", "hangs"])
+async def test_outdated_leader_response_is_not_presented_as_current(
+    autojump_clock: Clock, how: str
+) -> None:
+    leader, shown = Leader(), follower()
+    leader.changes.append(change_message(change("done", state="applied", applied_wall=WALL)))
+    dead: DeadInDns = {"addresses": 0, "names": 0, "since": None, "observed": True, "of": []}
+    impact: Impact = {"level": "none", "sentence": "as the leader saw it"}
+    leader.answers = {"dns": "answered", "dead_in_dns": dead, "impact": impact}
+    handlers = ControlHandlers(shown, shown, INFO, FakeClock(), leader)
+
+    async def summary() -> tuple[bool, str, int, int]:
+        response = await handlers(ServerRequest("GET", "/v1/status", "", peer=ME))
+        got = json.loads(await body_of(response))
+        return got["impact"] == impact, got["dns"], got["held_changes"], got["pending_changes"]
+
+    assert await summary() == (True, "answered", 1, 1)
+    if how == "none":
+        shown.members = replace(FOLLOWER, role="candidate", leader=None)
+    leader.gone, leader.delay_s = how == "refuses", 60 if how == "hangs" else 0
+    await trio.sleep(CURRENT_S + 1)
+    assert await summary() == (False, "unknown", 0, 0)
+    assert ids(await handlers._leader_cache.poll_changes()) == ["done"]
+    shown.members, leader.gone, leader.delay_s = FOLLOWER, False, 0
+    await trio.sleep(ASK_EVERY_S)
+    assert await summary() == (True, "answered", 1, 1)
 
 
 async def test_oversized_change_list_falls_back_to_recent_changes(autojump_clock: Clock) -> None:
