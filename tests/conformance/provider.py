@@ -81,6 +81,11 @@ async def carry_out(provider: Provider, plan: Plan, token: FencingToken = TOKEN)
 
 
 NAMES = frozenset({WWW, API, NEW})
+LOOK_ALIKES = tuple(
+    rrset(f"{label}.{ZONE}", "192.0.2.1", "192.0.2.2", "192.0.2.3")
+    for label in ("www2", "mywww", "a.www", "ww", "*", "example", "shop")
+)
+"""Unmanaged records that a loose comparison could take for those of WWW or the apex."""
 
 
 class ProviderSuite:
@@ -202,6 +207,26 @@ class ProviderSuite:
         await write(provider, {key: rrset(API, "192.0.2.9")}, NAMES)
         assert (await provider.read(ZONE, NAMES)).rrsets[key] == rrset(API, "192.0.2.9")
         assert await bench.foreign() == foreign
+
+    @pytest.mark.parametrize("name", [WWW, ZONE], ids=["www", "apex"])
+    async def test_names_that_resemble_ours_stay_unchanged(
+        self, bench: ProviderBench, name: str
+    ) -> None:
+        provider, key, names = bench.provider, RRsetKey(name, "A"), frozenset({name})
+        for other in LOOK_ALIKES:
+            await bench.edit(other.key, other)
+        await bench.edit(key, None)
+        foreign, others = await bench.foreign(), (await provider.read(ZONE, names)).rrsets
+        assert key not in others
+        both, one = rrset(name, "192.0.2.1", "192.0.2.2"), rrset(name, "192.0.2.1")
+        for wanted in (both, one, rrset(name, "192.0.2.3"), None):
+            await write(provider, {key: wanted}, names)
+            found = dict((await provider.read(ZONE, names)).rrsets)
+            stored = found.pop(key, None)
+            assert (stored and stored.values, found) == (wanted and wanted.values, others)
+        assert await bench.foreign() == foreign
+        left = await provider.read(ZONE, frozenset(other.key.name for other in LOOK_ALIKES))
+        assert {other.key: other for other in LOOK_ALIKES}.items() <= left.rrsets.items()
 
     async def test_consecutive_writes_need_no_read_in_between(self, bench: ProviderBench) -> None:
         provider = bench.provider

@@ -43,7 +43,7 @@ class AutoDnsBench:
         records = self.api.zones.records(ZONE)
         kept = [r for r in records if (owner(r), r["type"]) != tuple(key)]
         if rrset is not None:
-            name = key.name.removesuffix(f".{ZONE}")
+            name = key.name.removesuffix(ZONE).removesuffix(".")
             kept += [record(name, key.rtype, value, ttl=rrset.ttl) for value in rrset.values]
         records[:] = kept
 

@@ -1,11 +1,13 @@
 """Runs the conformance suites against the exec provider: with a strict script that keeps records in
-files, and with the lexicon example against a real PowerDNS.
+files, and with the example scripts: a hosts file, lexicon against PowerDNS, nsupdate against BIND.
 """
 
 from __future__ import annotations
 
+import base64
 import importlib.util
 import shlex
+import shutil
 import sys
 from pathlib import Path
 
@@ -36,10 +38,12 @@ from tests.conformance.provider import (
     write,
 )
 from tests.conformance.test_provider_powerdns import MARKER, PowerDnsBench
+from tests.conformance.test_provider_rfc2136 import RECORDS as ZONE_TEXT, BindBench
+from tests.system.named import KEY as TSIG_KEY, NamedZone, StartNamed
 from tests.system.pdns import KEY, Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
-LEXICON = Path(__file__).parents[2] / "docs/deploy/exec/lexicon"
+EXAMPLES = Path(__file__).parents[2] / "docs/deploy/exec"
 SCRIPT = r"""
 set -euf
 file=$1/$3 action=$2
@@ -105,6 +109,66 @@ class TestExec(ProviderSuite, FenceSuite, CnameSuite):
         return ScriptBench(tmp_path)
 
 
+class ExampleSuite:
+    """The tests that depend on a script's own reads and writes of addresses."""
+
+    test_read_is_exact = ProviderSuite.test_read_returns_the_records_of_the_requested_names
+    test_write_matches_the_plan = ProviderSuite.test_write_applies_exactly_the_plan
+    test_look_alikes_stay_unchanged = ProviderSuite.test_names_that_resemble_ours_stay_unchanged
+
+
+class HostsBench:
+    def __init__(self, file: Path) -> None:
+        self.file = file
+        file.write_text(f"# {WWW}\n198.51.100.1\tnas nas.{ZONE}  # beside {WWW}\n")
+        for one in RECORDS:
+            self._store(one.key, one)
+        command = DnsCommand(shlex.join([str(EXAMPLES / "hosts"), str(file)]))
+        self.provider = ExecProvider(command, (ZONE,), TOKEN.owner_id, ownership=False)
+
+    def _store(self, key: RRsetKey, new: RRset | None) -> None:
+        lines = [
+            line
+            for line in self.file.read_text().splitlines(keepends=True)
+            if line.startswith("#") or (line.split()[1], "AAAA" if ":" in line else "A") != key
+        ]
+        lines += [f"{value} {key.name} # {new.ttl}\n" for value in new.values] if new else []
+        self.file.write_text("".join(lines))
+
+    async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
+        self._store(key, rrset)
+
+    async def foreign(self) -> object:
+        lines = self.file.read_text().splitlines()
+        return [line for line in lines if line.startswith("#") or line.split()[1] not in NAMES]
+
+
+class TestHostsExample(ExampleSuite):
+    @pytest.fixture
+    def bench(self, tmp_path: Path) -> HostsBench:
+        return HostsBench(tmp_path / "hosts")
+
+
+class TestNsupdateExample(ExampleSuite):
+    """The real ``dig`` and ``nsupdate`` get the server's port, and TSIG instead of Kerberos."""
+
+    @pytest.fixture
+    def bench(self, named: StartNamed, tmp_path: Path) -> BindBench:
+        dig, nsupdate = shutil.which("dig"), shutil.which("nsupdate")
+        if dig is None or nsupdate is None:
+            pytest.skip("dig or nsupdate is not installed")
+        server = named(NamedZone(ZONE, ZONE_TEXT))
+        host, port = server.address
+        key = f"hmac-sha256:{TSIG_KEY.name}:{base64.b64encode(TSIG_KEY.secret).decode()}"
+        functions = f"""
+            dig() {{ {dig} -p {port} "$@"; }}
+            nsupdate() {{ [ "$*" = -g ] && {nsupdate} -p {port} -y {key}; }}
+            . {shlex.quote(str(EXAMPLES / "nsupdate-gss"))}"""
+        (keytab := tmp_path / "keytab").touch()
+        command = DnsCommand(shlex.join(["sh", "-c", functions, "script", host, str(keytab)]))
+        return BindBench(server, ExecProvider(command, (ZONE,), TOKEN.owner_id, ownership=False))
+
+
 @pytest.fixture
 def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PowerDnsBench:
     if importlib.util.find_spec("lexicon") is None:
@@ -112,7 +176,7 @@ def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Powe
     settings = tmp_path / "lexicon.yml"
     settings.write_text(f"provider_name: powerdns\npowerdns:\n  pdns_server: {pdns.url}\n")
     monkeypatch.setenv("LEXICON_POWERDNS_AUTH_TOKEN", KEY)
-    line = shlex.join([sys.executable, str(LEXICON), str(settings)])
+    line = shlex.join([sys.executable, str(EXAMPLES / "lexicon"), str(settings)])
     command = DnsCommand(line, ["LEXICON_POWERDNS_AUTH_TOKEN"])
     bench = PowerDnsBench(pdns)
     bench.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)

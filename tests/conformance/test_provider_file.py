@@ -41,10 +41,13 @@ class FileBench:
         self.provider = ZoneFileProvider(directory, clock=FakeClock(wall_at=0.0))
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        lines = self.file.read_text().splitlines(keepends=True)
-        owners = "|".join(map(re.escape, (key.name.split(".")[0], f"{key.name}.")))
-        ours = re.compile(rf"({owners})?\s.*\b{key.rtype}\s")
-        kept = "".join(line for line in lines if not ours.match(line))
+        lines = self.file.read_bytes().decode().splitlines(keepends=True)
+        spellings = (key.name.removesuffix(f".{ZONE}"), f"{key.name}.")
+        kept, owner = "", ""
+        for line in lines:
+            owner = line.split()[0] if line[:1].strip() else owner
+            if owner not in spellings or key.rtype not in line.partition(";")[0].split():
+                kept += line
         new = [f"{key.name}. {rrset.ttl} {key.rtype} {v}\n" for v in rrset.values] if rrset else []
         self.file.write_text(kept + "".join(new))
 

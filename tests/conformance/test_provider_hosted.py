@@ -28,6 +28,7 @@ class TestHostedServices:
     test_broken_zone_is_an_error = ProviderSuite.test_broken_zone_is_an_error_and_not_empty
     test_unknown_zone_is_an_error = ProviderSuite.test_unknown_zone_is_an_error_and_not_empty
     test_write_matches_the_plan = ProviderSuite.test_write_applies_exactly_the_plan
+    test_look_alikes_stay_unchanged = ProviderSuite.test_names_that_resemble_ours_stay_unchanged
     test_rrset_can_be_deleted_and_recreated = ProviderSuite.test_rrset_can_be_deleted_and_recreated
     test_withdrawal_succeeds_if_ready = (
         ProviderSuite.test_first_withdrawal_succeeds_if_the_readiness_check_passes

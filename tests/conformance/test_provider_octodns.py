@@ -71,7 +71,7 @@ class YamlBench:
         return {name: r if isinstance(r, list) else [r] for name, r in zone.items()}
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        zone, short = self._zone(), key.name.removesuffix(f".{ZONE}")
+        zone, short = self._zone(), key.name.removesuffix(ZONE).removesuffix(".")
         records = [r for r in zone.get(short, []) if r["type"] != key.rtype]
         if rrset is not None and key.rtype == "CNAME":
             records.append({"type": key.rtype, "ttl": rrset.ttl, "value": rrset.values[0]})
@@ -123,6 +123,7 @@ class TestOctodnsProviderWithBind:
         ProviderSuite.test_change_since_the_preparation_is_a_conflict
     )
     test_write_matches_the_plan = ProviderSuite.test_write_applies_exactly_the_plan
+    test_look_alikes_stay_unchanged = ProviderSuite.test_names_that_resemble_ours_stay_unchanged
     test_rrset_can_be_deleted_and_recreated = ProviderSuite.test_rrset_can_be_deleted_and_recreated
     test_newer_token_fences_out_the_older = (
         FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out

@@ -377,6 +377,27 @@ async def test_hosts_example_changes_only_its_own_lines(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["hosts"]
 
 
+@pytest.mark.parametrize("ending", ["#note", ".", "\r", "\t# 5 s"])
+async def test_hosts_example_withdraws_an_address_from_a_line_of_the_operator(
+    tmp_path: Path, ending: str
+) -> None:
+    file = tmp_path / "hosts"
+    file.write_bytes(f"192.0.2.1 {WWW}{ending}\n".encode())
+    new = rrset(WWW, "192.0.2.2")
+    reading = await hosts(file).read(ZONE, NAMES)
+    assert reading.rrsets == {new.key: rrset(WWW, "192.0.2.1", ttl=86400)}
+    await write(hosts(file), {new.key: new}, NAMES)
+    assert file.read_text() == f"192.0.2.2 {WWW} # 60\n"
+
+
+async def test_hosts_example_does_not_delete_a_line_that_has_other_names(tmp_path: Path) -> None:
+    """Such a line may be added between dnslb's read and its write."""
+    (file := tmp_path / "hosts").write_text(line := f"192.0.2.1 {WWW} nas\n")
+    ended = await DnsCommand(f"{HOSTS} {file}").run(["set", ZONE, WWW, "A", "0"])
+    assert (ended.code, file.read_text()) == (1, line)
+    assert b"must be alone on its line" in ended.stderr
+
+
 async def test_hosts_example_reports_setup_errors_on_read(tmp_path: Path) -> None:
     file = tmp_path / "hosts"
     assert (await hosts(file).read(ZONE, NAMES)).rrsets == {}

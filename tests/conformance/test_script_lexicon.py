@@ -1,0 +1,196 @@
+"""The lexicon example with lexicon's real provider classes, against doubles of their services.
+
+The script runs in this process, where its requests reach only the double. `test_provider_exec.py`
+runs it as a program, against PowerDNS.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import runpy
+import sys
+from collections.abc import Sequence
+from contextlib import redirect_stderr, redirect_stdout
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+from urllib.parse import parse_qsl, urlsplit
+
+import pytest
+import requests
+import trio
+
+from dnslb.errors import OutcomeUnknown, ProviderError
+from dnslb.model.dns.records import RRset, RRsetKey
+from dnslb.net.system.subprocesses import CapturedOutput
+from dnslb.providers.common import marker
+from dnslb.providers.exec.command import DnsCommand
+from dnslb.providers.exec.provider import ExecProvider
+from tests.conformance.fence import FenceSuite
+from tests.conformance.provider import (
+    NAMES,
+    RECORDS,
+    TOKEN,
+    WWW,
+    ZONE,
+    ProviderSuite,
+    rrset,
+    write,
+)
+from tests.doubles.hosted.api import SECRET, Call, Fault, Reply
+from tests.doubles.hosted.record_services import (
+    DigitalOcean,
+    Hover,
+    Linode,
+    Record,
+    RecordService,
+    Vultr,
+)
+
+pytest.importorskip("lexicon")
+SCRIPT = Path(__file__).parents[2] / "docs/deploy/exec/lexicon"
+BOTH = rrset(WWW, "192.0.2.1", "192.0.2.2")
+
+
+class ScriptInProcess(DnsCommand):
+    def __init__(self, settings: Path, api: RecordService) -> None:
+        super().__init__(str(SCRIPT))
+        self._settings, self._api = settings, api
+
+    async def run(self, arguments: Sequence[str]) -> CapturedOutput:
+        await trio.lowlevel.checkpoint()
+        stdout, stderr, code = io.StringIO(), io.StringIO(), 0
+        with (
+            patch.object(sys, "argv", [str(SCRIPT), str(self._settings), *arguments]),
+            patch.object(requests.adapters.HTTPAdapter, "send", self._send),
+            redirect_stdout(stdout),
+            redirect_stderr(stderr),
+        ):
+            try:
+                runpy.run_path(str(SCRIPT), run_name="__main__")
+            except (SystemExit, requests.HTTPError) as error:
+                code = 1
+                stderr.write(str(error))
+        return CapturedOutput(code, stdout.getvalue().encode(), stderr.getvalue().encode())
+
+    def _send(self, request: Any, **_: object) -> requests.Response:
+        url = urlsplit(request.url)
+        assert url.hostname == self._api.host
+        query = dict(parse_qsl(url.query))
+        reply = self._api.reply_to(
+            Call(request.method, url.path, query, request.headers, request.body)
+        )
+        response = requests.Response()
+        response.status_code, response.url = reply.status, request.url
+        text = reply.body if isinstance(reply.body, str) else json.dumps(reply.body)
+        response.raw = io.BytesIO(text.encode())
+        if cookie := reply.headers.get("Set-Cookie"):
+            response.cookies.set(*cookie.split("="))
+        return response
+
+
+class LexiconBench:
+    def __init__(self, api: RecordService, directory: Path) -> None:
+        self.api, self.settings = api, directory / "lexicon.yml"
+        login = {"auth_token": SECRET, "auth_password": SECRET, "auth_totp_secret": "A" * 32}
+        name = api.provider_name
+        self.settings.write_text(json.dumps({"provider_name": name, name: login}))
+        for one in RECORDS:
+            api.put(*one.key, one.ttl, one.values)
+        api.put(ZONE, "MX", 300, [f"10 mail.{ZONE}"])
+        api.put(WWW, "TXT", 300, ['"at our name, yet not ours"'])
+        api.put(f"_dnslb.{ZONE}", "TXT", 300, [f'"{marker.format_marker(TOKEN)}"'])
+        self.provider = ExecProvider(ScriptInProcess(self.settings, api), [ZONE], TOKEN.owner_id)
+
+    async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
+        self.api.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
+
+    async def foreign(self) -> object:
+        ours = {(name, rtype) for name in NAMES for rtype in ("A", "AAAA")}
+        ours.add((f"_dnslb.{ZONE}", "TXT"))
+        return {key: one for key, one in self.api.rrsets().items() if key not in ours}
+
+    async def write(self, wanted: RRset) -> None:
+        await write(self.provider, {wanted.key: wanted}, frozenset({wanted.key.name}))
+
+
+@pytest.fixture(params=[Linode, DigitalOcean, Vultr, Hover], ids=lambda one: one.provider_name)
+def bench(request: pytest.FixtureRequest, tmp_path: Path) -> LexiconBench:
+    return LexiconBench(request.param(), tmp_path)
+
+
+@pytest.fixture
+def linode(tmp_path: Path) -> LexiconBench:
+    return LexiconBench(Linode(), tmp_path)
+
+
+class TestServices:
+    test_look_alikes_stay_unchanged = ProviderSuite.test_names_that_resemble_ours_stay_unchanged
+    test_read_is_exact = ProviderSuite.test_read_returns_the_records_of_the_requested_names
+    test_marker_can_be_taken = FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out
+
+    async def test_name_is_never_empty_while_its_addresses_are_exchanged(
+        self, bench: LexiconBench
+    ) -> None:
+        await bench.write(rrset(WWW, "192.0.2.7"))
+        assert all(BOTH.key in zone for zone in bench.api.history)
+        assert bench.api.rrsets()[BOTH.key][1] == ["192.0.2.7"]
+
+
+async def test_failed_listing_is_an_error_and_not_an_empty_zone(linode: LexiconBench) -> None:
+    linode.api.faults.append(Fault("GET", "/records", Reply(500, "broken")))
+    with pytest.raises(ProviderError, match="500 Server Error"):
+        await linode.provider.read(ZONE, NAMES)
+
+
+async def test_unknown_ttl_is_reported_as_a_day_and_failover_goes_on(linode: LexiconBench) -> None:
+    """lexicon creates Linode's records with the zone's default TTL, beside those with their own."""
+    await linode.write(rrset(WWW, *BOTH.values, "192.0.2.3"))
+    assert (await linode.provider.read(ZONE, NAMES)).rrsets[BOTH.key].ttl == 86400
+    await linode.write(rrset(WWW, "192.0.2.3"))
+    assert linode.api.rrsets()[BOTH.key] == (0, ["192.0.2.3"])
+
+
+async def test_nothing_is_deleted_if_an_accepted_record_is_missing(linode: LexiconBench) -> None:
+    linode.api.faults.append(Fault("POST", "/records", Reply(200, {})))
+    with pytest.raises(OutcomeUnknown, match=r"could not add 192\.0\.2\.7, so nothing was deleted"):
+        await linode.write(rrset(WWW, "192.0.2.7"))
+    assert linode.api.rrsets()[BOTH.key][1] == list(BOTH.values)
+
+
+@pytest.mark.parametrize("identifier", [0, 1], ids=["none", "shared"])
+async def test_record_without_its_own_identifier_is_not_deleted(
+    linode: LexiconBench, identifier: int
+) -> None:
+    linode.api.records[1].id = identifier
+    with pytest.raises(OutcomeUnknown, match="it has no unique identifier"):
+        await linode.write(rrset(WWW, "192.0.2.1", "192.0.2.7"))
+    assert linode.api.writes == []
+
+
+async def test_address_in_another_spelling_is_kept(linode: LexiconBench) -> None:
+    linode.api.put(WWW, "AAAA", 60, ["2001:DB8:0::1", "2001:db8::2"])
+    await linode.write(rrset(WWW, "2001:db8::1"))
+    assert [call.method for call in linode.api.writes] == ["DELETE"]
+
+
+async def test_text_of_another_record_cannot_break_the_read(linode: LexiconBench) -> None:
+    linode.api.put(WWW, "TXT", 60, ["", f"first\n{WWW} 60 A 192.0.2.66"])
+    assert (await linode.provider.read(ZONE, NAMES)).rrsets[BOTH.key] == BOTH
+
+
+@pytest.mark.parametrize("name", ["namecheap", "gandi", "sakuracloud", "auto", "linoed"])
+async def test_unsafe_provider_is_refused_at_the_first_read(
+    linode: LexiconBench, name: str
+) -> None:
+    linode.settings.write_text(f"provider_name: {name}\n")
+    with pytest.raises(ProviderError, match=f"provider '{name}' is not known to change single"):
+        await linode.provider.read(ZONE, NAMES)
+
+
+async def test_label_is_not_taken_for_the_apex_if_that_is_listed_by_its_name(
+    linode: LexiconBench,
+) -> None:
+    linode.api.records += [Record(98, ZONE, "NS", "ns1", 60), Record(99, "@", "A", "192.0.2.1", 60)]
+    assert (await linode.provider.read(ZONE, frozenset({ZONE}))).rrsets == {}

@@ -1,0 +1,200 @@
+"""Strict doubles of four DNS services that address single records by identifier, for lexicon.
+
+lexicon's classes for them filter differently. Linode's matches every name at the apex, and Hover's
+matches substrings. DigitalOcean's and Vultr's match exactly, but never find the apex. Hover has no
+documented API, so its double follows the requests that lexicon sends.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import re
+from abc import abstractmethod
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, ClassVar
+
+from tests.doubles.hosted.api import SECRET, ZONE, Call, HostedApi, Rejected, Reply, RRsets
+
+PAGE = 5
+"""The number of records per page; small, so that every listing has several."""
+_NOT_FOUND = Reply(404, {"error": "not found"})
+
+
+def _require(is_valid: object, problem: str) -> None:
+    if not is_valid:
+        raise Rejected(Reply(400, {"error": problem}))
+
+
+@dataclass
+class Record:
+    id: int
+    name: str
+    """Relative to the zone."""
+    type: str
+    value: str
+    ttl: int
+
+
+@dataclass
+class RecordService(HostedApi):
+    provider_name: ClassVar[str]
+    host: ClassVar[str]
+    apex: ClassVar[str]
+    """The only name under which the service lists and accepts records at the apex."""
+    records: list[Record] = field(default_factory=list)
+    last_id: int = 0
+
+    @abstractmethod
+    def route(self, call: Call) -> Reply:
+        """Serve an authorized call."""
+
+    def handle(self, call: Call) -> Reply:
+        if call.headers.get("Authorization") != f"Bearer {SECRET}":
+            return Reply(401, {"error": "invalid token"})
+        return self.route(call)
+
+    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+        label = self.apex if name == ZONE else name.removesuffix(f".{ZONE}")
+        self.records = [one for one in self.records if (one.name, one.type) != (label, rtype)]
+        for value in values:
+            self.add(label, rtype, value, ttl)
+
+    def rrsets(self) -> RRsets:
+        found: RRsets = {}
+        for one in self.records:
+            name = ZONE if one.name == self.apex else f"{one.name}.{ZONE}"
+            found.setdefault((name, one.type), (one.ttl, []))[1].append(one.value)
+        return found
+
+    def add(self, name: str, rtype: str, value: str, ttl: int) -> Record:
+        _require(name == self.apex or re.fullmatch(r"(\*|[\w-]+)(\.[\w-]+)*", name), "invalid name")
+        _require(not name.endswith(ZONE), "the name must be relative")
+        if rtype in ("A", "AAAA"):
+            _require((ipaddress.ip_address(value).version == 4) == (rtype == "A"), "wrong family")
+        beside = [one for one in self.records if one.name == name]
+        _require(all((one.type, one.value) != (rtype, value) for one in beside), "duplicate")
+        _require(all("CNAME" not in (one.type, rtype) for one in beside), "conflicts with a CNAME")
+        self.last_id += 1
+        self.records.append(Record(self.last_id, name, rtype, value, ttl))
+        return self.records[-1]
+
+    def remove(self, identifier: str) -> None:
+        kept = [one for one in self.records if str(one.id) != identifier]
+        if kept == self.records:
+            raise Rejected(_NOT_FOUND)
+        self.records = kept
+
+    def page(self, number: int) -> tuple[list[Record], bool]:
+        """Return the records on a page, counted from 1, and whether another page follows."""
+        return self.records[(number - 1) * PAGE : number * PAGE], len(self.records) > number * PAGE
+
+
+class Linode(RecordService):
+    provider_name, host, apex = "linode", "api.linode.com", ""
+
+    def route(self, call: Call) -> Reply:
+        match call.method, call.path.split("/")[1:]:
+            case "GET", ["v4", "domains"]:
+                is_ours = json.loads(call.headers["X-Filter"]) == {"domain": ZONE}
+                return Reply(200, {"data": [{"id": 7, "domain": ZONE}] * is_ours, "pages": 1})
+            case "GET", ["v4", "domains", "7", "records"]:
+                records, _ = self.page(int(call.query.get("page", 1)))
+                pages = max(1, -(-len(self.records) // PAGE))
+                return Reply(200, {"data": [*map(self._shown, records)], "pages": pages})
+            case "POST", ["v4", "domains", "7", "records"]:
+                body = json.loads(call.body)
+                added = self.add(body["name"], body["type"], body["target"], body["ttl_sec"])
+                return Reply(200, self._shown(added))
+            case "DELETE", ["v4", "domains", "7", "records", identifier]:
+                self.remove(identifier)
+                return Reply(200, {})
+        return _NOT_FOUND
+
+    def _shown(self, one: Record) -> dict[str, Any]:
+        """A ``ttl_sec`` of 0 stands for the zone's default."""
+        named = {"id": one.id, "name": one.name, "type": one.type}
+        return named | {"target": one.value, "ttl_sec": one.ttl}
+
+
+def _with_data(one: Record) -> dict[str, Any]:
+    return {"id": one.id, "name": one.name, "type": one.type, "data": one.value, "ttl": one.ttl}
+
+
+class DigitalOcean(RecordService):
+    provider_name, host, apex = "digitalocean", "api.digitalocean.com", "@"
+
+    def route(self, call: Call) -> Reply:
+        match call.method, call.path.replace(ZONE, "ZONE").split("/")[1:]:
+            case "GET", ["v2", "domains", "ZONE"]:
+                return Reply(200, {"domain": {"name": ZONE, "ttl": 1800}})
+            case "GET", ["v2", "domains", "ZONE", "records"]:
+                records, has_more = self.page(number := int(call.query.get("page", 1)))
+                after = {"next": f"https://{self.host}{call.path}?page={number + 1}"}
+                links = {"pages": after} if has_more else {}
+                return Reply(200, {"domain_records": [*map(_with_data, records)], "links": links})
+            case "POST", ["v2", "domains", "ZONE", "records"]:
+                body = json.loads(call.body)
+                _require(body["ttl"] >= 30, "the TTL is too short")
+                added = self.add(body["name"], body["type"], body["data"], body["ttl"])
+                return Reply(201, {"domain_record": _with_data(added)})
+            case "DELETE", ["v2", "domains", "ZONE", "records", identifier]:
+                self.remove(identifier)
+                return Reply(204, "")
+        return _NOT_FOUND
+
+
+class Vultr(RecordService):
+    provider_name, host, apex = "vultr", "api.vultr.com", ""
+
+    def route(self, call: Call) -> Reply:
+        match call.method, call.path.replace(ZONE, "ZONE").split("/")[1:]:
+            case "GET", ["v2", "domains"]:
+                return Reply(200, {"domains": [{"domain": ZONE}], "meta": {"links": {"next": ""}}})
+            case "GET", ["v2", "domains", "ZONE", "records"]:
+                records, has_more = self.page(number := int(call.query.get("cursor", 1)))
+                meta = {"links": {"next": str(number + 1) if has_more else ""}}
+                return Reply(200, {"records": [*map(_with_data, records)], "meta": meta})
+            case "POST", ["v2", "domains", "ZONE", "records"]:
+                body = json.loads(call.body)
+                _require(body["type"] != "TXT" or body["data"][0] == '"', "TXT needs quotes")
+                added = self.add(body["name"], body["type"], body["data"], body["ttl"])
+                return Reply(201, {"record": _with_data(added)})
+            case "DELETE", ["v2", "domains", "ZONE", "records", identifier]:
+                self.remove(identifier)
+                return Reply(204, "")
+        return _NOT_FOUND
+
+
+class Hover(RecordService):
+    provider_name, host, apex = "hover", "www.hover.com", "@"
+
+    def handle(self, call: Call) -> Reply:
+        match call.method, call.path:
+            case "GET", "/signin":
+                return Reply(200, "", {"Set-Cookie": "hover_session=session"})
+            case "POST", "/signin/auth.json":
+                _require(json.loads(call.body)["password"] == SECRET, "wrong password")
+                return Reply(200, {"succeeded": True})
+            case "POST", "/signin/auth2.json":
+                return Reply(200, {"succeeded": True}, {"Set-Cookie": "hoverauth=granted"})
+        _require("hoverauth=granted" in call.headers.get("Cookie", ""), "not signed in")
+        return self.route(call)
+
+    def route(self, call: Call) -> Reply:
+        match call.method, call.path.replace(ZONE, "ZONE"):
+            case "GET", "/api/domains":
+                return Reply(200, {"domains": [{"domain_name": ZONE, "id": 7, "status": "active"}]})
+            case "GET", "/api/control_panel/dns/ZONE":
+                records = [_with_data(one) | {"content": one.value} for one in self.records]
+                return Reply(200, {"domain": {"dns": records}})
+            case "POST", "/api/control_panel/dns":
+                new = json.loads(call.body)["dns_record"]
+                self.add(new["name"], new["type"], new["content"], int(new["ttl"]))
+                return Reply(200, {"succeeded": True})
+            case "DELETE", "/api/control_panel/dns":
+                for identifier in json.loads(call.body)["domains"][0]["dns_records"]:
+                    self.remove(str(identifier))
+                return Reply(200, {"succeeded": True})
+        return _NOT_FOUND
