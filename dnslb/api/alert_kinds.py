@@ -337,6 +337,14 @@ class Kind(StrEnum):
     SITE_OVERRIDDEN = Entry("site-overridden", "site overridden", INFO, "site",
         "An operator drained or forced a whole site.",
         "Run `dnslbctl clear site:NAME` when that is over.", topic="site", notice="summary")
+    DRAIN_IGNORED = Entry("drain-ignored", "drained address is in DNS", WARNING, "name",
+        "A drained address is published as a [last resort](../concepts.md#the-drain-guarantee), "
+        "because no other endpoint of the name is healthy.",
+        "Repair or add another endpoint before you stop the drained server.")
+    ADDRESS_REUSED = Entry("address-reused", "override may cover another server", WARNING, "name",
+        "A drained or forced-down address has returned with another check, so it may now belong "
+        "to another server. The override still applies.",
+        "Repeat the command if it is the same server, and otherwise clear the override.")
     ENDLESS_DRAIN = Entry("endless-drain", "drain without expiry", WARNING, "override",
         "A drain without an expiry has lasted seven days.", "Clear it, or repeat it with `--for`.",
         command="clear")

@@ -323,6 +323,8 @@ class EndpointOverride(TypedDict):
     """The name of the site if the override covers a whole site, otherwise null."""
     node: NotRequired[str]
     """The Kubernetes node whose cordon drains the endpoint; absent for an operator's override."""
+    subject: NotRequired[str]
+    """The id of the endpoint that the override was set for; present if that check is gone."""
 
 
 class AgentVote(TypedDict):
@@ -445,6 +447,8 @@ class StandingOrder(TypedDict):
     subject: str
     label: NotRequired[str]
     """How text names the subject of a drain or force."""
+    unmatched: NotRequired[bool]
+    """Present and true if a drain or force currently matches no endpoint."""
     lb: str | None
     endpoint: str | None
     reason: str

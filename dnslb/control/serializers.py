@@ -291,6 +291,8 @@ def override_message(override: Override | None) -> messages.EndpointOverride | N
     }
     if isinstance(override, Cordon):
         message["node"] = override.node
+    if override.has_lost_check:
+        message["subject"] = override.endpoint
     return message
 
 
@@ -356,7 +358,7 @@ def availability_message(row: AvailabilityStats) -> messages.Availability:
 
 
 def override_list_entry(override: Override, status: Status) -> messages.StandingOrder:
-    return {
+    entry: messages.StandingOrder = {
         "kind": override.kind,
         "subject": override.endpoint,
         "label": status.display_name(override.lb, override.endpoint),
@@ -367,6 +369,9 @@ def override_list_entry(override: Override, status: Status) -> messages.Standing
         "created_at": to_time(override.created_wall),
         "expires_at": time_or_none(override.expires_wall),
     }
+    if override.match == "nothing":
+        entry["unmatched"] = True
+    return entry
 
 
 def active_command_messages(status: Status) -> list[messages.StandingOrder]:

@@ -9,13 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property, lru_cache
 from typing import Literal, NamedTuple, get_args
 
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.site_names import site_in
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.names import name_spellings
 
 OverrideKind = Literal["drain", "force-up", "force-down"]
+OverrideMatch = Literal["", "check", "address", "returned", "nothing"]
 ANY_SCOPE = ""
 HISTORY_MAX = 256
 """The number of recent commands that are stored, to order late commands and recognize retries."""
@@ -55,11 +59,30 @@ class Override:
     """
     is_for_later_name: bool = False
     """Whether ``lb`` got the address after the command, so that no safety check included it."""
+    match: OverrideMatch = ""
+    """What the override matches in the current configuration (`decide.state.override_tracking`).
+
+    - "check": what ``endpoint`` names.
+    - "address": its address, whose check has changed.
+    - "returned": its address, which came back with another check, so it may be another server.
+    - "nothing": no endpoint.
+    - "": not determined yet; releases up to 0.4.0 do not store this field.
+    """
+
+    @property
+    def target(self) -> str:
+        """The published address or CNAME target that ``endpoint`` stands for, or else the site."""
+        return _address_in(self.endpoint)
+
+    @property
+    def has_lost_check(self) -> bool:
+        """Whether the override applies to its address although its check is gone."""
+        return self.match in ("address", "returned")
 
     @property
     def has_last_resort(self) -> bool:
         """Whether a drained address is still published if its name has no other healthy one."""
-        return self.is_for_later_name or self.site is not None
+        return self.is_for_later_name or self.match == "returned" or self.site is not None
 
     @property
     def key(self) -> tuple[str, str]:
@@ -69,6 +92,15 @@ class Override:
     def site(self) -> str | None:
         """The name of the site, if the override covers a whole site; otherwise None."""
         return site_in(self.endpoint)
+
+
+@lru_cache(maxsize=32_768)
+def _address_in(subject: str) -> str:
+    try:
+        return Endpoint.from_id(subject).address if "://" in subject else subject
+    except InvalidValue:
+        # An id that this release cannot parse matches no endpoint, and must not stop failover.
+        return subject
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +148,7 @@ class Approval:
     """Why a rejected change was held, such as "first-contact". Set together with ``lb``."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class OperatorState:
     """All active overrides, pauses, approvals, rejections and deletion requests."""
 
@@ -134,6 +166,15 @@ class OperatorState:
     def revision(self) -> int:
         """The number of commands that have been stored."""
         return self.history[-1].revision if self.history else 0
+
+    @cached_property
+    def by_address(self) -> Mapping[tuple[str, str], list[Override]]:
+        """The drains and force-downs, by load balancer and `Override.target`."""
+        found: dict[tuple[str, str], list[Override]] = {}
+        for key in sorted(self.overrides):
+            if (one := self.overrides[key]).kind != "force-up":
+                found.setdefault((one.lb, one.target), []).append(one)
+        return found
 
 
 class CommandRecord(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.text.display_terms import override_target
+from dnslbctl.text.display_terms import match_note, override_target
 from dnslbctl.text.output import Terminal, format_expiry, table
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ def overrides_page(
     rows = [
         (
             order["kind"],
-            override_target(order),
+            override_target(order) + match_note(order),
             order["lb"] or "",
             order["by"],
             format_expiry(order["expires_at"], at),

@@ -171,6 +171,8 @@ def _overrides(orders: Sequence[messages.StandingOrder], sight: RenderContext) -
     if not orders:
         return [("none", "dim")]
     spans = [(str(len(orders)), "bold")]
+    if unmatched := sum(order.get("unmatched", False) for order in orders):
+        spans.append((f" ({unmatched} matching nothing)", ""))
     ending = [order for order in orders if order["expires_at"]]
     if endless := [order["created_at"] for order in orders if not order["expires_at"]]:
         some = f"{len(endless)} " if ending else ""

@@ -22,6 +22,7 @@ from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
     STATES,
     by_whom,
+    match_note,
     override_target,
     up_count,
     zone_label,
@@ -189,7 +190,7 @@ def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
         where = f" in {order['lb']}" if order["lb"] else ""
         ends = format_expiry(order["expires_at"], at)
         age = since(order["created_at"], at)
-        text = f"{override_target(order)}{where}, {by_whom(order, age)}, {ends}"
+        text = f"{override_target(order)}{where}{match_note(order)}, {by_whom(order, age)}, {ends}"
         rows.append((OVERRIDE_LABELS[order["kind"]], (text, "" if order["expires_at"] else "warn")))
     if (more := status.get("overrides_total", 0) - len(orders)) > 0:
         rows.append(("", f"and {count(more, 'more override')}; see dnslbctl overrides"))

@@ -96,6 +96,11 @@ def override_target(order: messages.StandingOrder) -> str:
     return order.get("label", order["subject"])
 
 
+def match_note(order: messages.StandingOrder) -> str:
+    """Return the note that follows the subject of an override that matches no endpoint, or ""."""
+    return " (matches nothing)" if order.get("unmatched") else ""
+
+
 def shared_addresses(
     rows: Iterable[messages.Endpoint | messages.Availability],
 ) -> set[tuple[str, str | None]]:

@@ -58,7 +58,7 @@ def is_settled(
         return is_read and _IN_PROGRESS not in _sync_obstacles(status, command)
     if command.kind == "release" and command.delete:
         waiting = [name for name in answer.lbs if name in status.released]
-        return all(_why_not_deleted(status, name) for name in waiting)
+        return all(why_not_deleted(status, name) for name in waiting)
     if command.kind == "clear" and any(
         e.verdict.state == "up" and (e.settles_wall or math.inf) < since_wall + timeout_s
         for e in endpoints_awaiting_recovery(status, answer)
@@ -108,7 +108,7 @@ def describe_result(
             *(f"the records of {name} were deleted" for name in gone),
             *(
                 f"the records of {name} are not deleted yet: "
-                f"{_why_not_deleted(status, name) or _IN_PROGRESS}"
+                f"{why_not_deleted(status, name) or _IN_PROGRESS}"
                 for name in waiting
             ),
         )
@@ -132,12 +132,13 @@ def _describe_address(
     before: Published, status: Status, command: Command, name: str, address: str
 ) -> str | None:
     view = status.loadbalancers.get(name)
-    if view is None or not any(e.endpoint.address == address for e in view.endpoints):
+    was, withdraws = address in (before.get(name) or ()), command.kind in ("drain", "force-down")
+    is_listed = view is not None and any(e.endpoint.address == address for e in view.endpoints)
+    if view is None or not (is_listed or (was and withdraws)):
         return None
     if view.published is None:
         return f"the current DNS records of {name} are not known yet{_because(status, name)}"
-    was, wanted = address in (before.get(name) or ()), address in view.desired
-    shown, withdraws = address.removesuffix("."), command.kind in ("drain", "force-down")
+    shown, wanted = address.removesuffix("."), address in view.desired
     if has_unconfirmed_write(status, view) and wanted == (address in view.published):
         return (
             f"dnslb cannot confirm yet whether {shown} is in DNS for {name}{_because(status, name)}"
@@ -266,7 +267,7 @@ def why_held(change: ChangeView) -> str:
     return f"change {change.id} is held for approval; see dnslbctl changes"
 
 
-def _why_not_deleted(status: Status, name: str) -> str | None:
+def why_not_deleted(status: Status, name: str) -> str | None:
     """Return what blocks the deletion of a released name's records, or None if nothing does."""
     if (why := _why_left_alone(status, name)) is not None:
         return why

@@ -13,12 +13,14 @@ from itertools import takewhile
 from dnslb.advice.proxied_names import PROXY_SETTLE_S
 from dnslb.api.text import join_limited
 from dnslb.config.syntax.value_parsing import format_duration
-from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_stopped
+from dnslb.daemon.commands.affected_records import Record, affected_records, with_all_names
+from dnslb.daemon.commands.outcome import why_held, why_not_deleted, why_stopped
 from dnslb.decide.events_and_actions import RespondToCommand
-from dnslb.decide.selection.overrides import find_override
+from dnslb.decide.selection.overrides import effective_override, find_override
 from dnslb.decide.status import explanations
 from dnslb.decide.status.change_history import DONE_MAX
 from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.balancers.site_names import site_in
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, Cordon, Override
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
@@ -30,55 +32,84 @@ def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> s
     """Return why the command cannot take effect without operator action, or None if waiting can
     help.
     """
-    for view, address in _affected_addresses(status, answer):
-        order, shown = _override_on(status, view, address), address.removesuffix(".")
-        if command.kind == "clear" and order is not None:
-            return f"{shown} is still {explanations.describe_override(order)}"
-        if command.kind == "drain" and order is None:
-            if (command.expires_wall or math.inf) <= status.at.wall:
-                return (
-                    f"the drain of {shown} in {view.name} expired before it had propagated; "
-                    f"{_LONGER_DRAIN_ADVICE}"
-                )
-            return f"the drain of {shown} in {view.name} was cleared by another command"
-        is_in, is_wanted = address in (view.published or ()), address in view.desired
-        if (
-            command.kind == "drain"
-            and is_in
-            and is_wanted
-            and _is_override_evaluated(view, address)
-        ):
-            return f"{shown} stays in DNS for {view.name}: {view.sentence}"
-        if is_in != is_wanted and (why := _why_stopped(status, view, address)) is not None:
-            return f"{shown} is {'still' if is_in else 'not yet'} in DNS for {view.name}: {why}"
+    if command.kind == "drain" and not answer.addresses:
+        return (
+            f"{command.subjects[0]} no longer matches an endpoint, so dnslb cannot tell which "
+            "addresses to wait for; check DNS and wait out the TTL yourself"
+        )
+    reasons = (
+        _why_record_blocked(status, command, one) for one in _records(status, command, answer)
+    )
+    return next(filter(None, reasons), None)
+
+
+def _why_record_blocked(status: Status, command: Command, record: Record) -> str | None:
+    order, shown = _override_on(status, record), record.address.removesuffix(".")
+    name, view, is_in = record.name, record.view, bool(record.is_published)
+    if command.kind == "clear" and order is not None:
+        return f"{shown} is still {explanations.describe_override(order)}"
+    site = site_in(command.subjects[0])
+    is_covered = any(site in (None, one.endpoint.site) for one in record.endpoints)
+    if command.kind == "drain" and order is None and is_covered:
+        if (command.expires_wall or math.inf) <= status.at.wall:
+            return (
+                f"the drain of {shown} in {name} expired before it had propagated; "
+                f"{_LONGER_DRAIN_ADVICE}"
+            )
+        return f"the drain of {shown} in {name} was cleared by another command"
+    if view is None:
+        if is_in and name not in status.operator.deletions:
+            return f"{shown} is still in DNS for {explanations.describe_released(name)}"
+        why = why_not_deleted(status, name) if is_in else None
+    elif command.kind == "drain" and is_in and record.is_wanted:
+        why = _why_kept(record, view, order)
+        return why and f"{shown} stays in DNS for {name}: {why}"
+    else:
+        why = _why_stopped(status, view, record.address) if is_in != record.is_wanted else None
+    return why and f"{shown} is {'still' if is_in else 'not yet'} in DNS for {name}: {why}"
+
+
+def _why_kept(record: Record, view: LoadBalancerView, order: Override | None) -> str | None:
+    """Return why a name selects a drained address, and the next step; None if that may pass."""
+    if view.frozen is not None:
+        return f"the load balancer is frozen ({view.frozen}); fix that, then run dnslbctl reload"
+    if record.endpoints and order is None:
+        return f"it is not part of the site there; drain {record.address.removesuffix('.')} itself"
+    if order is not None and order.kind == "force-up":
+        return f"it is {explanations.describe_override(order)}; clear that override first"
+    # Until the name is evaluated again, its selection does not reflect the drain.
+    is_evaluated = any(e.override and not isinstance(e.override, Cordon) for e in record.endpoints)
+    if is_evaluated or not (record.endpoints or view.rule == "replacement"):
+        return f"{view.sentence}; repair or add another endpoint, then repeat the command"
     return None
 
 
+def _records(status: Status, command: Command, answer: RespondToCommand) -> Iterator[Record]:
+    """Yield the records to wait for. Only a configured address can return to DNS."""
+    records = affected_records(status, answer)
+    return (one for one in records if one.endpoints or command.kind == "drain")
+
+
 def is_override_active(status: Status, answer: RespondToCommand) -> bool:
-    """Return whether every address that the command named still has an override."""
+    """Return whether every configured address that the command named still has an override."""
     return all(
-        _override_on(status, view, address) for view, address in _affected_addresses(status, answer)
+        _override_on(status, one) for one in affected_records(status, answer) if one.endpoints
     )
 
 
 def expiry(status: Status, command: Command, answer: RespondToCommand) -> float | None:
     """Return when the first of the overrides on the command's addresses expires, or None."""
-    orders = [_override_on(status, *one) for one in _affected_addresses(status, answer)]
+    orders = [_override_on(status, one) for one in affected_records(status, answer)]
     if command.kind != "drain" or not all(orders):
         return command.expires_wall
     return min((one.expires_wall for one in orders if one and one.expires_wall), default=None)
 
 
-def _override_on(status: Status, view: LoadBalancerView, address: str) -> Override | None:
-    mine = (one.endpoint for one in view.endpoints if one.endpoint.address == address)
-    orders = (find_override(status.operator, view.name, endpoint) for endpoint in mine)
-    return next((order for order in orders if order is not None), None)
-
-
-def _is_override_evaluated(view: LoadBalancerView, address: str) -> bool:
-    """Return whether the desired records already take the address's override into account."""
-    overrides = (one.override for one in view.endpoints if one.endpoint.address == address)
-    return any(one and not isinstance(one, Cordon) for one in overrides)
+def _override_on(status: Status, record: Record) -> Override | None:
+    operator, name = status.operator, record.name
+    orders = [find_override(operator, name, one.endpoint) for one in record.endpoints]
+    orders += operator.by_address.get((name, record.address), ()) if not orders else ()
+    return effective_override(orders) or next(filter(None, orders), None)
 
 
 def _why_stopped(status: Status, view: LoadBalancerView, address: str) -> str | None:
@@ -103,46 +134,30 @@ def effective_wall(
     done = [c for c in status.changes if c.state in ("applied", "published")]
     if len(done) >= DONE_MAX:
         began_wall = max(began_wall, done[-1].ended_wall)
-    for view, address in _affected_addresses(status, answer):
-        is_wanted = address in view.desired
-        if command.kind == "clear" and not _is_healthy(view, address):
+    if command.kind == "drain" and not answer.addresses:
+        return None
+    for record in _records(status, command, answer):
+        is_wanted = record.is_wanted
+        if command.kind == "clear" and all(one.counts_as != "living" for one in record.endpoints):
             return None
         if command.kind == "drain" and is_wanted:
             return None
-        key = RRsetKey(view.name, rtype_of(address))
-        mine = [change for change in done if change.key == key]
-        answered = _served_since_wall(status, view, address, mine, began_wall)
+        mine = [change for change in done if change.key == record.key]
+        answered = _served_since_wall(status, record, mine, began_wall)
         if answered is None:
             return None
         found.append(answered)
-        if view.name in status.zones[view.zone or ""].proxied:
+        if (zone := status.zones.get(record.zone)) is not None and record.name in zone.proxied:
             found.append(answered + (0 if is_wanted else PROXY_SETTLE_S))
         elif not is_wanted:
-            found += _cache_expiries(view, address, mine, answered)
-            if (old := status.old_ttls.get(key)) is not None:
+            found += _cache_expiries(record, mine, answered)
+            if (old := status.old_ttls.get(record.key)) is not None:
                 found += (old.until_wall, answered + old.served_ttl)
     return max(found)
 
 
-def _affected_addresses(
-    status: Status, answer: RespondToCommand
-) -> Iterator[tuple[LoadBalancerView, str]]:
-    for name in answer.lbs:
-        if (view := status.loadbalancers.get(name)) is not None:
-            configured = {one.endpoint.address for one in view.endpoints}
-            yield from ((view, address) for address in answer.addresses if address in configured)
-
-
-def _is_healthy(view: LoadBalancerView, address: str) -> bool:
-    return any(e.endpoint.address == address and e.counts_as == "living" for e in view.endpoints)
-
-
 def _served_since_wall(
-    status: Status,
-    view: LoadBalancerView,
-    address: str,
-    changes: list[ChangeView],
-    began_wall: float,
+    status: Status, record: Record, changes: list[ChangeView], began_wall: float
 ) -> float | None:
     """Return the time at which all reachable name servers began to serve the change to the address,
     or None if they do not serve it yet.
@@ -150,30 +165,28 @@ def _served_since_wall(
     If no name server can be queried, return the time of the write. ``changes`` is sorted newest
     first.
     """
-    is_wanted, zone = address in view.desired, status.zones.get(view.zone or "")
-    if zone is None or view.published is None or (address in view.published) != is_wanted:
+    address, is_wanted, zone = record.address, record.is_wanted, status.zones.get(record.zone)
+    if record.is_published != is_wanted or (zone is None and record.view is not None):
         return None
-    if has_unconfirmed_write(status, view):
+    if zone is not None and record.name in zone.unconfirmed_names:
         return None
     since = [*takewhile(lambda change: (address in change.after) == is_wanted, changes)]
     if seen := [one.published_wall for one in since if one.published_wall is not None]:
         return min(seen)
-    if zone.unverified is not None or view.name in zone.proxied:
+    if zone is None or zone.unverified is not None or record.name in zone.proxied:
         return since[-1].ended_wall if since else began_wall
     if zone.is_answered and not zone.lagging:
-        return status.at.wall if since else began_wall
+        return status.at.wall if since else max(began_wall, zone.confirmed_wall)
     return None
 
 
-def _cache_expiries(
-    view: LoadBalancerView, address: str, changes: list[ChangeView], gone_wall: float
-) -> Iterator[float]:
+def _cache_expiries(record: Record, changes: list[ChangeView], gone_wall: float) -> Iterator[float]:
     """Yield the times at which cached responses that contain the address expire.
 
     Some of those responses may date from before the TTL was lowered.
     """
-    had = [change for change in changes if address in change.before]
-    yield gone_wall + (had[0].ttl_before if had else view.ttl)
+    had = [change for change in changes if record.address in change.before]
+    yield gone_wall + (had[0].ttl_before if had else record.ttl)
     yield from (change.ended_wall + change.ttl_before for change in had)
 
 
@@ -200,12 +213,27 @@ def describe_propagation(
     """Return the closing lines of a successful wait: what was verified in DNS, and what could not
     be.
     """
-    unseen = [*_verification_gaps(status, answer)]
+    unseen, others = [*_verification_gaps(status, answer)], [*_uncovered(status, command, answer)]
     if command.kind == "drain" and not _all_proxied(status, answer):
         end = "cached responses have expired"
         what = "the address" if len(answer.addresses) == 1 else "these addresses"
-        return (*unseen, end if unseen else f"no name server returns {what} any more, and {end}")
-    return tuple(unseen) or ("all name servers return the updated records",)
+        what += f" for {join_limited(answer.lbs)}" if others else ""
+        end = end if unseen else f"no name server returns {what} any more, and {end}"
+        return (*others, *unseen, end)
+    return (*others, *(unseen or ["all name servers return the updated records"]))
+
+
+def _uncovered(status: Status, command: Command, answer: RespondToCommand) -> Iterator[str]:
+    """Yield a line for each drained address that stays in DNS for names that were not selected."""
+    if command.kind != "drain":
+        return
+    records = [*affected_records(status, with_all_names(status, answer))]
+    for address in answer.addresses:
+        if names := [one.name for one in records if one.is_published and one.address == address]:
+            yield (
+                f"{address.removesuffix('.')} is still in DNS for {join_limited(names)}, which "
+                "this command does not cover"
+            )
 
 
 def _verification_gaps(status: Status, answer: RespondToCommand) -> Iterator[str]:
@@ -241,4 +269,4 @@ def lagging(status: Status, answer: RespondToCommand) -> Iterator[str]:
 
 
 def _zones(status: Status, answer: RespondToCommand) -> Iterable[str]:
-    return dict.fromkeys(view.zone or "" for view, _ in _affected_addresses(status, answer))
+    return dict.fromkeys(one.zone for one in affected_records(status, answer))

@@ -14,6 +14,7 @@ from itertools import count
 import trio
 
 from dnslb.daemon.commands import propagation_wait as waiting
+from dnslb.daemon.commands.affected_records import followed
 from dnslb.daemon.commands.outcome import (
     Published,
     describe_result,
@@ -27,6 +28,7 @@ from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
 from dnslb.errors import CommandInDoubt, CommandRefused, InstanceStopping, WaitInterrupted
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.command_stamp import Stamp, earliest
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import Command, CommandReply
@@ -111,7 +113,7 @@ class DaemonOperations:
             if command.kind == "clear":
                 # Check the endpoint before clearing its override. The server was probably restarted
                 # during maintenance, so earlier results are out of date.
-                await self._check_endpoints(normalize_selector(command.subjects[0]))
+                await self._check_endpoints(self._current_selector(command.subjects[0]))
             if command.kind == "drain":
                 # Whether a drain is allowed depends on endpoint health, which is unknown just after
                 # startup.
@@ -139,14 +141,24 @@ class DaemonOperations:
                 "check dnslbctl status and dnslbctl events"
             )
             return CommandReply(False, (sentence,))
-        detail = describe_result(before, self._status.value, command, answer, given.wall)
+        status = self._status.value
         if command.wait:
-            lagging = waiting.lagging(self._status.value, answer)
+            answer = followed(status, command, answer)
+        detail = describe_result(before, status, command, answer, given.wall)
+        if command.wait:
+            lagging = waiting.lagging(status, answer)
             return CommandReply(False, (*late, *detail, *lagging), waited=True)
         clean = None
         if command.kind == "sync":
             clean = not late and is_sync_clean(self._status.value, command)
         return CommandReply(True, (answer.sentence, *detail, *late), clean=clean)
+
+    def _current_selector(self, subject: str) -> str:
+        """Normalize a selector, replacing a check that is gone with its override's address."""
+        selector, overrides = normalize_selector(subject), self._status.value.operator.overrides
+        former = (one for one in overrides.values() if one.has_lost_check)
+        selected = (o for o in former if Endpoint.from_id(o.endpoint).matches_selector(selector))
+        return next((one.target for one in selected), selector)
 
     async def _wait_propagated(
         self,
@@ -173,6 +185,7 @@ class DaemonOperations:
                     "the override was saved, but this instance is no longer the leader; "
                     "repeat the command to keep waiting for DNS"
                 )
+            answer = followed(status, command, answer)
             found_wall = waiting.effective_wall(status, command, answer, self.began_wall)
             done_wall = found_wall and min(found_wall, done_wall or found_wall)
             # Convert to monotonic time, because the wall clock may be stepped while we wait.

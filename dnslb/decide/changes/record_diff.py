@@ -89,6 +89,7 @@ def owned_from_existing(zone: str, existing: RRset, known: OwnedRRset | None) ->
         attributes=known.attributes,
         old_ttl=known.old_ttl,
         empty_sources=known.empty_sources,
+        withdrawn=known.withdrawn,
     )
 
 

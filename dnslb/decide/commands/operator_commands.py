@@ -159,8 +159,13 @@ def _refuse_partial_name(name: str, known: Iterable[str]) -> None:
         raise CommandRefused(f"this command requires the full name; did you mean {full}?")
 
 
-def _resolve_endpoints(command: Command, context: CommandContext) -> list[Target]:
-    """Return the endpoints that the command names, in all load balancers or in that of ``--lb``."""
+def _resolve_endpoints(
+    command: Command, context: CommandContext, former: Iterable[Target] = ()
+) -> list[Target]:
+    """Return the endpoints that the command names, in all load balancers or in that of ``--lb``.
+
+    The configured endpoints come first, and then those among ``former``.
+    """
     wanted = _require_one_argument(command, "exactly one endpoint")
     selector = normalize_selector(wanted)
     lbs = context.balancers
@@ -172,9 +177,13 @@ def _resolve_endpoints(command: Command, context: CommandContext) -> list[Target
         for endpoint in balancer.lb.endpoints
         if endpoint.matches_selector(selector)
     ]
+    found += [(b, one) for b, one in former if b.lb.name in lbs and one.matches_selector(selector)]
     if not found:
-        where = f" in {command.lb}" if command.lb else ""
-        raise CommandRefused(f"no endpoint{where} matches {wanted}; see dnslbctl endpoints")
+        where, step = f" in {command.lb}" if command.lb else "", "see dnslbctl endpoints"
+        names = (key.name for key, one in context.owned.items() if selector in one.newest)
+        if released := min((name for name in names if name not in context.balancers), default=""):
+            step = f"it is still in DNS for {explanations.describe_released(released)}"
+        raise CommandRefused(f"no endpoint{where} matches {wanted}; {step}")
     return found
 
 
@@ -182,26 +191,49 @@ def _override(
     command: Command, kind: OverrideKind, context: CommandContext, now: Now
 ) -> AcceptedCommand:
     _require_reason(command)
-    found = _resolve_endpoints(command, context)
-    if (site := site_in(command.subjects[0])) is not None:
+    if (site := site_in(_require_one_argument(command, "exactly one endpoint"))) is not None:
+        found = _resolve_endpoints(command, context)
         return _override_site(command, kind, site, found, context, now)
+    former = [] if kind == "force-up" else _former_endpoints(context)
+    found = _resolve_endpoints(command, context, former)
     if len(context.operator.overrides) + len(found) > _OVERRIDES_MAX:
         raise CommandRefused(f"too many overrides (limit {_OVERRIDES_MAX}); clear some first")
     if kind == "drain":
-        _check_drains(found, command.insist, context)
-    selector = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in found)
+        listed = [(b, endpoint) for b, endpoint in found if endpoint.address in b.dampers]
+        _check_drains(listed, command.insist, context)
+    keys = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in found)
     overrides = _mark_inheritable(
-        _build_overrides(command, kind, selector, context, now), command, found
+        _build_overrides(command, kind, keys, context, now), command, found
     )
-    labels = _label_endpoints(selector, context)
+    # A force-up also replaces what its addresses carry over from checks that they no longer have.
+    replaced = {
+        one.key: one
+        for balancer, endpoint in found
+        for one in context.operator.by_address.get((balancer.lb.name, endpoint.address), ())
+        if kind == "force-up" and one.key not in keys
+        if one.has_lost_check or one.endpoint == one.target
+    }
+    labels = _label_endpoints(keys, context)
     sentence = (
         f"{join_limited(labels)} {is_or_are(labels)} "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
-        f"{_replacement_suffix(overrides, context)}"
+        f"{_replacement_suffix(overrides, context, next(iter(replaced.values()), None))}"
     )
-    return AcceptedCommand(
-        (SetOverrides(overrides),), sentence, *_affected_names_and_addresses(found)
-    )
+    changes = (SetOverrides(overrides), *([ClearOverrides(tuple(replaced))] if replaced else ()))
+    return AcceptedCommand(changes, sentence, *_affected_names_and_addresses(found))
+
+
+def _former_endpoints(context: CommandContext) -> list[Target]:
+    """Return the endpoints that are no longer configured, but that a command can still select.
+
+    They have a drain or force-down, which a repeated command renews, or their address is in DNS.
+    """
+    found = [(b, one) for b in context.balancers.values() for one in b.lb.removed]
+    for (name, subject), one in sorted(context.operator.overrides.items()):
+        is_former = one.match != "check" and one.kind != "force-up" and one.site is None
+        if is_former and name in context.balancers:
+            found.append((context.balancers[name], _endpoints_of(context, name, subject)[0]))
+    return found
 
 
 def _label_endpoints(keys: Iterable[tuple[str, str]], context: CommandContext) -> list[str]:
@@ -215,10 +247,15 @@ def _label_endpoints(keys: Iterable[tuple[str, str]], context: CommandContext) -
     ]
 
 
-def _replacement_suffix(overrides: Iterable[Override], context: CommandContext) -> str:
-    """Return a note if an override replaces one of another kind, or adds or removes an expiry."""
+def _replacement_suffix(
+    overrides: Iterable[Override], context: CommandContext, replaced: Override | None = None
+) -> str:
+    """Return a note if an override replaces one of another kind, or adds or removes an expiry.
+
+    ``replaced`` is an override that the command removes from another key.
+    """
     for new in overrides:
-        old = context.operator.overrides.get((new.lb, new.endpoint))
+        old = replaced or context.operator.overrides.get(new.key)
         if old is None:
             continue
         if old.kind != new.kind or (old.expires_wall is None) != (new.expires_wall is None):
@@ -244,8 +281,9 @@ def _build_overrides(
     reason, until = _require_reason(command), command.expires_wall
     found = providers_by_name(context.settings, (lb for lb, _ in keys))
     providers = {name: tuple(sorted(present)) for name, present in found.items()}
+    shared = Override("", "", kind, reason, command.by, now.wall, until, match="check")
     return tuple(
-        Override(lb, subject, kind, reason, command.by, now.wall, until, providers[plain_name(lb)])
+        replace(shared, lb=lb, endpoint=subject, decided_for=providers[plain_name(lb)])
         for lb, subject in keys
     )
 
@@ -319,10 +357,11 @@ def _affected_names_and_addresses(found: list[Target]) -> tuple[tuple[str, ...],
 def affected_by(
     command: Command, context: CommandContext
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the configured load balancers and addresses that an endpoint command names."""
+    """Return the load balancers and addresses that an endpoint command names."""
     if command.kind in ("drain", "force-up", "force-down", "clear"):
         with contextlib.suppress(CommandRefused):
-            return _affected_names_and_addresses(_resolve_endpoints(command, context))
+            found = _resolve_endpoints(command, context, _former_endpoints(context))
+            return _affected_names_and_addresses(found)
     return (), ()
 
 
@@ -403,14 +442,24 @@ def _clear(command: Command, context: CommandContext) -> AcceptedCommand:
         endpoints = _endpoints_of(context, name, id_)
         if any(endpoint.matches_selector(selector) for endpoint in endpoints):
             found.append((name, id_, endpoints[0]))
-    if not found:
+    if not (found := found or _carried_over(command, context)):
         return _already_clear(command, context)
-    keys = tuple((name, id_) for name, id_, _ in found)
+    keys = tuple(dict.fromkeys((name, id_) for name, id_, _ in found))
     labels = join_limited(_label_endpoints(keys, context))
-    sentence = f"{'override' if len(found) == 1 else 'overrides'} cleared for {labels}"
+    sentence = f"{'override' if len(keys) == 1 else 'overrides'} cleared for {labels}"
     lbs = tuple(dict.fromkeys(name for name, _, _ in found))
     addresses = tuple(dict.fromkeys(endpoint.address for _, _, endpoint in found))
     return AcceptedCommand((ClearOverrides(keys),), sentence, lbs, addresses)
+
+
+def _carried_over(command: Command, context: CommandContext) -> list[tuple[str, str, Endpoint]]:
+    """Return the overrides of a whole address that the command selects through a newer check."""
+    return [
+        (one.lb, one.endpoint, endpoint)
+        for balancer, endpoint in _resolve_endpoints(command, context)
+        for one in context.operator.by_address.get((balancer.lb.name, endpoint.address), ())
+        if one.address and one.has_lost_check
+    ]
 
 
 def _override_keys(lb: str | None, context: CommandContext) -> list[tuple[str, str]]:
@@ -425,8 +474,8 @@ def _override_keys(lb: str | None, context: CommandContext) -> list[tuple[str, s
 def _already_clear(command: Command, context: CommandContext) -> AcceptedCommand:
     """Accept a ``clear`` that has nothing to do, so that deployment scripts can be rerun.
 
-    Raises `CommandRefused` if there is no such endpoint, or if a wider override or a cordon
-    still applies to it.
+    Raises `CommandRefused` if there is no such endpoint, or if a cordon, or the override of its
+    site or of an earlier check, still applies to it.
     """
     found, is_site = _resolve_endpoints(command, context), site_in(command.subjects[0]) is not None
     names = dict.fromkeys(b.lb.display_names[endpoint.id] for b, endpoint in found)
@@ -435,11 +484,16 @@ def _already_clear(command: Command, context: CommandContext) -> AcceptedCommand
     for balancer, endpoint in found:
         override = find_override(context.operator, balancer.lb.name, endpoint)
         if override is not None and override.site is not None:
-            only = f" --lb {context.settings.unambiguous_name(override.lb)}" if override.lb else ""
             raise CommandRefused(
                 f"cannot clear {labels}{where} alone, because its override is site-wide: "
                 f"{override.endpoint} is {explanations.describe_override(override)}; to clear the "
-                f"whole site, run dnslbctl{only} clear {override.endpoint}"
+                f"whole site, run {explanations.clear_command(override, context.settings)}"
+            )
+        if override is not None and override.has_lost_check and not is_site:
+            step = explanations.clear_command(override, context.settings)
+            raise CommandRefused(
+                f"{labels}{where} is {explanations.describe_override(override)}, but under an "
+                f"earlier check; to end that, run {step}"
             )
         cordon = balancer.overrides.active.get(endpoint.address)
         if not is_site and isinstance(cordon, Cordon):

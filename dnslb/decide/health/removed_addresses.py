@@ -89,7 +89,8 @@ class RemovedAddresses:
         # For each address whose removal this process saw, the discovery sources that were
         # configured while it was still listed.
         self._sources_then: dict[str, Collection[str]] = {}
-        # The addresses that were unhealthy, drained or forced down when they were removed.
+        # The addresses that were unhealthy, drained or forced down at their removal, or overridden
+        # since.
         self._unwanted: set[str] = set()
         self._down_since_mono: dict[str, float] = {}
         self.failed: Collection[str] = ()
@@ -103,6 +104,10 @@ class RemovedAddresses:
         gone = set(old.addresses).difference(new.addresses)
         self._sources_then |= dict.fromkeys(gone, old.places)
         self._unwanted = (self._unwanted - gone) | gone.intersection(unwanted)
+
+    def note_overridden(self, addresses: Collection[str]) -> None:
+        """Record removed addresses that are drained or forced down, so that they do not wait."""
+        self._unwanted.update(addresses)
 
     def update(
         self, lb: LoadBalancer, removed: Collection[str], votes: VoteCount, now_mono: float

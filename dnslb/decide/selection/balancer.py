@@ -18,7 +18,7 @@ from dnslb.decide.selection.desired import choose_addresses
 from dnslb.decide.selection.first_publication import FirstPublication, wait_for_primary
 from dnslb.decide.selection.history import Failback, OutageRecovery, Replacements, missing_sources
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory, SelectionInput
-from dnslb.decide.selection.overrides import OverrideHistory
+from dnslb.decide.selection.overrides import OverrideHistory, overridden_removed
 from dnslb.decide.selection.result import DesiredAddresses
 from dnslb.decide.zones.registry import Unserved
 from dnslb.model.balancers.loadbalancer import LoadBalancer
@@ -75,7 +75,7 @@ class Balancer:
         self.desired = DesiredAddresses()
         self.healthy = self.unknown = NO_ADDRESSES
         self.excluded = NO_ADDRESSES
-        """The addresses that are drained or forced down."""
+        """The addresses that are drained or forced down, including removed ones in DNS."""
         self.awaiting_failback = NO_ADDRESSES
         """The excluded addresses that have recovered, and await manual failback."""
         self.relieved = NO_ADDRESSES
@@ -128,6 +128,8 @@ class Balancer:
         changes = self.health.update(context.votes, context.now)
         states = resolve_states(self.health, context)
         self._index_by_state(states.candidates)
+        if removed := overridden_removed(self.health, context):
+            self.excluded |= removed
         self.has_flap_history = any(damper.has_history for damper in self.health.dampers.values())
         self.overrides.update(self.health, states.overrides, context.published or ())
 

@@ -10,6 +10,7 @@ from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth
 from dnslb.decide.health.removed_addresses import RemovedAddresses
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory
+from dnslb.decide.selection.overrides import overridden_removed
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 
 _REPLACEMENT_WINDOW_S = 600.0
@@ -140,6 +141,7 @@ class Replacements:
             return _NO_HISTORY if dampers else AddressHistory(missing_sources=missing_sources(lb))
         removed = self._removed = self._removed or RemovedAddresses()
         checked = {*unlisted, *(one.address for one in lb.removed)}
+        removed.note_overridden(overridden_removed(health, context))
         removed.update(lb, checked, context.votes, now_mono)
         context.evaluate_at(removed.due_mono)
         ours = [a for a in unlisted if a in context.owned]

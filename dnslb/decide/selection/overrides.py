@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from dnslb.decide.health.addresses import BalancerHealth
+from dnslb.decide.selection.context import EvaluationContext
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.site_names import to_subject
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState, Override, Pause, covering_scopes
@@ -27,15 +28,35 @@ def find_pause(
 def find_override(operator: OperatorState, lb: str, endpoint: Endpoint) -> Override | None:
     """Return the override that applies to an endpoint, or None.
 
-    An override of the endpoint itself takes precedence over one of its site. Overrides of endpoints
-    with an auto-detected check are stored under their address.
+    A drain or force-down whose check is gone applies to every endpoint with its address, and the
+    strictest override wins. Any of these takes precedence over an override of the site. Overrides
+    of endpoints with an auto-detected check are stored under their address.
     """
     overrides = operator.overrides
     own = overrides.get((lb, endpoint.id)) or overrides.get((lb, endpoint.address))
+    for other in operator.by_address.get((lb, endpoint.address), ()):
+        if other.match != "check" and (own is None or _outranks(other, own)):
+            own = other
     if own is not None or not endpoint.site:
         return own
     site = to_subject(endpoint.site)
     return overrides.get((lb, site)) or overrides.get((ANY_SCOPE, site))
+
+
+def _outranks(other: Override, own: Override) -> bool:
+    """Return whether a drain or force-down whose check is gone takes precedence over ``own``."""
+    if own.kind == "force-up":
+        # Releases up to 0.4.0 left the drain stored when a force-up of the new check followed it.
+        return other.match != "returned" or other.created_wall > own.created_wall
+    is_stricter = other.kind == "force-down" or own.has_last_resort > other.has_last_resort
+    return own.kind == "drain" and is_stricter
+
+
+def overridden_removed(health: BalancerHealth, context: EvaluationContext) -> set[str]:
+    """Return the addresses in DNS that are no longer configured, and are drained or forced down."""
+    overrides, name = context.operator.by_address, health.lb.name
+    published = (context.published or ()) if overrides else ()
+    return {a for a in published if (name, a) in overrides and a not in health.dampers}
 
 
 def effective_override(overrides: EndpointOverrides) -> Override | None:

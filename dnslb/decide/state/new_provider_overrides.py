@@ -3,7 +3,7 @@
 A provider that joins a zone, or is added back, must not publish a server that an operator has taken
 out. Each override lists the providers for which it is already decided whether it applies
 (`Override.decided_for`). Any other provider of the same DNS name inherits a copy for the same
-server: the same endpoint or, in another view, the same check with another address.
+server: the same address or, in another view, the same check with another address.
 
 The result depends only on the stored state and the configuration, so it is the same after a reload,
 a restart and a change of leader.
@@ -93,13 +93,16 @@ def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> li
         return [override.endpoint]
     origin = settings.by_name.get(override.lb)
     there = {override.endpoint} if origin is None else _subjects(origin)
-    if override.endpoint in there:
+    labels = set()
+    if origin is not None and override.endpoint not in there:
+        labels = {one.label for one in origin.endpoints if one.address == override.target}
+    else:
         # A site override is not an endpoint id, so parsing it fails and nothing matches.
         with contextlib.suppress(InvalidValue):
-            label = Endpoint.from_id(encode_subject(override.endpoint)).label
-            same = (decode_subject(one.id) for one in lb.endpoints if one.label == label)
-            return [subject for subject in same if subject not in there]
-    return []
+            labels = {Endpoint.from_id(encode_subject(override.endpoint)).label}
+    same = (decode_subject(one.id) for one in lb.endpoints if one.label in labels)
+    by_address = [override.endpoint] if override.target in lb.addresses else []
+    return [subject for subject in same if subject not in there] or by_address
 
 
 def _subjects(lb: LoadBalancer) -> set[str]:

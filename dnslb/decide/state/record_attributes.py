@@ -1,11 +1,13 @@
 """Remembers what a DNS service forgets when a record is deleted, so that it can be restored.
 
 That is each name's proxy setting and each record's attributes. Both are stored in `OwnedRRset`, as
-are a TTL that dnslb has replaced with a lower one, and the name's empty discovery sources.
+are a TTL that dnslb has replaced with a lower one, the recently withdrawn addresses, and the name's
+empty discovery sources.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping, Set as AbstractSet
 from dataclasses import replace
 
@@ -19,6 +21,8 @@ from dnslb.model.state.stored_state import OwnedRRset
 
 WITHDRAWN_MAX = 100
 """The maximum number of withdrawn records per RRset whose attributes are remembered."""
+_PROPAGATION_S_MAX = 600.0
+"""How long a withdrawal is remembered beyond its TTL, because name servers may apply it late."""
 
 
 class RecordMemory:
@@ -30,6 +34,9 @@ class RecordMemory:
             key: one.attributes for key, one in owned.items() if one.attributes is not UNSET
         }
         self.old_ttls = {key: one.old_ttl for key, one in owned.items() if one.old_ttl is not UNSET}
+        self.withdrawn = {
+            key: one.withdrawn for key, one in owned.items() if one.withdrawn is not UNSET
+        }
         self._empty_sources = {
             key.name: one.empty_sources
             for key, one in owned.items()
@@ -57,7 +64,18 @@ class RecordMemory:
         return _keys_at(lb.name)
 
     def note_ttl(self, change: Change, wall: float) -> None:
-        """Remember the TTL that a planned change lowers, and forget one that has run out."""
+        """Remember the TTL that a planned change lowers and the addresses that it withdraws.
+
+        Those that have run out are forgotten.
+        """
+        withdrawn = {a: until for a, until in self.withdrawn.pop(change.key, ()) if until > wall}
+        if (before := change.before) is not None:
+            # Round up to a minute, so that planning a change again rarely needs another commit.
+            until = 60.0 * math.ceil((wall + before.ttl + _PROPAGATION_S_MAX) / 60)
+            gone = set(before.values).difference(change.after.values if change.after else ())
+            withdrawn |= {address: max(until, withdrawn.get(address, 0.0)) for address in gone}
+        if withdrawn:
+            self.withdrawn[change.key] = tuple(sorted(withdrawn.items()))
         old = self.old_ttls.pop(change.key, OldTtl())
         if change.before and change.after and change.before.ttl > change.after.ttl:
             old = replace(old, served_ttl=max(old.served_ttl, change.before.ttl))
@@ -103,16 +121,24 @@ class RecordMemory:
         proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
         old_ttl = self.old_ttls.get(key, UNSET)
         empty = self._empty_sources.get(key.name, UNSET)
+        absent = (one for one in self.withdrawn.get(key, ()) if one[0] not in owned.newest)
+        withdrawn = tuple(absent) or UNSET
         stored = (owned.proxied, owned.attributes, owned.old_ttl, owned.empty_sources)
-        if stored == (proxied, attributes, old_ttl, empty):
+        if (*stored, owned.withdrawn) == (proxied, attributes, old_ttl, empty, withdrawn):
             return owned
         return replace(
-            owned, proxied=proxied, attributes=attributes, old_ttl=old_ttl, empty_sources=empty
+            owned,
+            proxied=proxied,
+            attributes=attributes,
+            old_ttl=old_ttl,
+            empty_sources=empty,
+            withdrawn=withdrawn,
         )
 
     def forget(self, key: RRsetKey) -> None:
         """Drop what is remembered about an RRset that is no longer managed."""
         self.old_ttls.pop(key, None)
+        self.withdrawn.pop(key, None)
         self._attributes.pop(key, None)
 
     def note_proxied(

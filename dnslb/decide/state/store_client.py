@@ -17,6 +17,7 @@ from dnslb.decide.guard.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
 from dnslb.decide.state.later_name_overrides import overrides_for_later_names
 from dnslb.decide.state.new_provider_overrides import inherited_overrides
 from dnslb.decide.state.override_expiry import OverrideExpiry
+from dnslb.decide.state.override_tracking import rematched_overrides
 from dnslb.decide.state.record_attributes import RecordMemory
 from dnslb.decide.zones.failure_backoff import RetryBackoff
 from dnslb.model.balancers.loadbalancer import LoadBalancer
@@ -450,7 +451,8 @@ class StoreClient:
         self.decisions = WriteAheadState()
         self.expiry = OverrideExpiry()
         self._settings = Settings()
-        # The overrides that new providers and names inherit, until they are stored.
+        # The overrides that new providers and names inherit, and those whose `Override.match` has
+        # changed, until they are stored.
         self._inherited: tuple[Override, ...] = ()
         self.loaded = False
         # Why the last commit failed, or None; only relevant on the lease holder.
@@ -518,7 +520,9 @@ class StoreClient:
             found = inherited_overrides(overrides, self._settings, self.decisions.names())
             new = {one.key: one for one in found}
             later = overrides_for_later_names({**overrides, **new}, self._settings)
-            self._inherited = tuple((new | {one.key: one for one in later}).values())
+            new |= {one.key: one for one in later}
+            rematched = rematched_overrides({**overrides, **new}, self._settings)
+            self._inherited = tuple((new | {one.key: one for one in rematched}).values())
 
     def load(self, state: StoredState, guard_age_s: float, now: Now, force: bool) -> None:
         """Use a state that was loaded from the state store.

@@ -99,6 +99,7 @@ class BalancerPresenter:
         explanation = _explain(balancer, result, cordons)
         ttl, owned_ttl, ttl_is_minimum = self._ttls(lb.name, context.reads_zones)
         in_use = chain(desired.addresses, context.published or ())
+        overrides = balancer.overrides.active.values()
         view = LoadBalancerView(
             name=lb.name,
             zone=balancer.zone,
@@ -118,6 +119,8 @@ class BalancerPresenter:
             draw=EndpointSnapshot(balancer, result.states, context).views,
             families_lost=_families_lost(candidates, in_use) if down else (),
             ignored_cordons=cordons,
+            last_resorts=_last_resorts(candidates, desired.addresses) if overrides else (),
+            returned=tuple(one for one in overrides if one.match == "returned"),
             awaited=desired.awaited if result.is_replacement_overdue else (),
             unserved=bool(balancer.unserved),
             ttl_is_minimum=ttl_is_minimum,
@@ -242,6 +245,13 @@ def _describe_failure(health: BalancerHealth, address: str, votes: VoteCount) ->
 def _flapping(health: BalancerHealth, now: Now) -> tuple[tuple[str, int], ...]:
     dampers = health.dampers.items()
     return tuple([(a, n) for a, one in dampers if one.flaps and (n := one.flap_count(now.mono))])
+
+
+def _last_resorts(
+    candidates: Sequence[AddressCandidate], desired: Sequence[str]
+) -> tuple[str, ...]:
+    drained = (c for c in candidates if c.last_resort == "site-drained" and c.state == "healthy")
+    return tuple(c.address for c in drained if c.address in desired)
 
 
 def _overridden_up(balancer: Balancer) -> tuple[tuple[str, Override], ...]:

@@ -6,12 +6,14 @@ Nothing here affects DNS.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from dnslb.api.text import join_limited
 from dnslb.model.dns.records import ServerLag, serial_distance
 from dnslb.model.operator_commands import Cordon, Override, Pause
+from dnslb.model.state.decision_settings import Settings
 
 _REASON_LENGTH_MAX = 100
 RCODE_KEY_REFUSED = "KEY REFUSED"
@@ -43,6 +45,20 @@ def describe_override(override: Override) -> str:
     if override.expires_wall is not None:
         text += f" until {format_time(override.expires_wall)}"
     return text + _override_reason(override, override.reason)
+
+
+def clear_command(override: Override, settings: Settings) -> str:
+    """Return the command line that clears exactly this override."""
+    only = f" --lb {settings.unambiguous_name(override.lb)}" if override.lb else ""
+    return f"dnslbctl{only} clear {shlex.quote(override.endpoint)}"
+
+
+def describe_released(name: str) -> str:
+    """Name a released name that keeps an address in DNS, with the step that removes it."""
+    return (
+        f"{name}, which is no longer configured; restore that name, or run dnslbctl release "
+        f"{name} --delete"
+    )
 
 
 def describe_override_briefly(override: Override, *, ended: bool = False) -> str:

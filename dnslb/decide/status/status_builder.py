@@ -36,7 +36,9 @@ from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.site_names import to_subject
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
 from dnslb.model.state.decision_settings import Settings
@@ -44,6 +46,7 @@ from dnslb.model.views.status import (
     AgentView,
     ChangeView,
     LoadBalancerView,
+    ReleasedRRset,
     SiteCounts,
     SiteView,
     Status,
@@ -193,6 +196,8 @@ class StatusBuilder:
             counters=dict(counters),
             sites=sites,
             old_ttls=dict(self._store.decisions.remembered.old_ttls),
+            withdrawn=dict(self._store.decisions.remembered.withdrawn),
+            released_rrsets=self._released_rrsets(),
             verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_WORDS)},
         )
         return self.newest
@@ -375,6 +380,15 @@ class StatusBuilder:
             and change.applied_wall is not None
             and change.before != change.after
         ]
+
+    def _released_rrsets(self) -> dict[RRsetKey, ReleasedRRset]:
+        owned = self._store.decisions.owned
+        keys = (RRsetKey(name, rtype) for name in self._released for rtype in MANAGED_RTYPES)
+        return {
+            key: ReleasedRRset(one.zone, one.ttl, frozenset().union(*one.possible_values))
+            for key in keys
+            if (one := owned.get(key))
+        }
 
     def _update_released(self, balancers: Mapping[str, Balancer]) -> None:
         """Recompute the released names (owned but not configured) if either set changed."""

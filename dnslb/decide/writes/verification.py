@@ -240,6 +240,8 @@ class PropagationTracker:
         published = [s for s in report.seen if expected.get(s.expected.key) == s.expected]
         for seen in published:
             del expected[seen.expected.key]
+            if seen.expected.plan_id is None:
+                zone.confirmed_wall = now.wall
         self._listener.on_verified(published, self.test_writes.get(zone.name), now)
         self._listener.on_lag_report(report, zone.overdue_servers, now)
         # An overdue server has caught up only when it lacks no change at all, even a recent one.

@@ -138,6 +138,8 @@ class ZoneState:
     unverified: str | None = None
     answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
     silent: bool = False
+    confirmed_wall: float = 0.0
+    """When the name servers last confirmed a record that predates this instance's lease."""
     is_answered: bool = False
     """Whether every reachable name server has returned all records that dnslb manages
     in the zone.

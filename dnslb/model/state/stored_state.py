@@ -61,6 +61,12 @@ class OwnedRRset:
     They do not keep a removed address in DNS (`safety.md` 3.11). Omitted if there are none.
     Releases before 0.4.0 ignore it.
     """
+    withdrawn: tuple[tuple[str, float], ...] | UnsetType = UNSET
+    """The recently withdrawn addresses, each with the wall-clock time until which it may be cached.
+
+    With these, ``drain --wait`` finds the name under another leader. Omitted if there are none.
+    Releases up to 0.4.0 ignore it.
+    """
 
     @property
     def newest(self) -> tuple[str, ...]:

@@ -263,6 +263,10 @@ class LoadBalancerView:
     """Why ``desired`` was selected. This is also ``sentence``, unless ``unserved`` is set."""
     ignored_cordons: str = ""
     """Which cordoned Kubernetes nodes stay in DNS, and why; "" if none does."""
+    last_resorts: tuple[str, ...] = ()
+    """The drained addresses that are selected because no other address is healthy."""
+    returned: tuple[Override, ...] = ()
+    """The overrides in effect whose address may now belong to another server."""
     is_new: bool = False
     """Whether health is unknown only because new addresses await their first checks or up-after."""
 
@@ -342,6 +346,8 @@ class ZoneView:
     """Whether changes to the zone are verified against its name servers."""
     is_answered: bool = False
     """Whether the reachable name servers have confirmed all current records."""
+    confirmed_wall: float = 0.0
+    """When the name servers last confirmed a record that predates this instance's lease."""
     answered: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
     """For RRsets where a name server returns other records, the addresses that clients receive."""
     silent: bool = False
@@ -441,6 +447,15 @@ class ChangeView:
         return self.state == "applied" and self.plan_id is None
 
 
+class ReleasedRRset(NamedTuple):
+    """An RRset that dnslb owns at a name that is no longer configured."""
+
+    zone: str
+    ttl: int
+    addresses: frozenset[str]
+    """Every address that dnslb's writes may have left in it."""
+
+
 @dataclass(frozen=True, slots=True)
 class Status:
     """A snapshot of everything that the controller reports about itself."""
@@ -475,6 +490,9 @@ class Status:
     """Names an override's subject within a load balancer; see `Settings.display_name`."""
     old_ttls: Mapping[RRsetKey, OldTtl] = field(default_factory=dict)
     """The RRsets whose TTL dnslb has lowered, also before a restart or under another leader."""
+    withdrawn: Mapping[RRsetKey, Iterable[tuple[str, float]]] = field(default_factory=dict)
+    """`OwnedRRset.withdrawn` for each RRset that has it."""
+    released_rrsets: Mapping[RRsetKey, ReleasedRRset] = field(default_factory=dict)
 
     def provider_of(self, name: str) -> str:
         """Return the provider name of a zone or load balancer; "" if it is unnamed or unknown."""

@@ -51,7 +51,7 @@ def clear_form(key: Key, override: messages.EndpointOverride, picture: ViewModel
     what = _describe_override(key, override, picture)
     if site := override.get("site"):
         return ClearForm("Clear", what, (), "Clear", subject=f"site:{site}")
-    return ClearForm("Clear", what, (), "Clear", subject=key[1], lb=key[0])
+    return ClearForm("Clear", what, (), "Clear", subject=override.get("subject", key[1]), lb=key[0])
 
 
 def _describe_override(
@@ -124,7 +124,7 @@ def find_drain(picture: ViewModel, subject: str, lb: str | None) -> messages.Sta
 def active_drain_form(key: Key, override: messages.EndpointOverride, picture: ViewModel) -> Form:
     """Build the form that clears or extends an endpoint's drain."""
     site = override.get("site")
-    subject = f"site:{site}" if site else key[1]
+    subject = f"site:{site}" if site else override.get("subject", key[1])
     order = find_drain(picture, subject, key[0]) or find_drain(picture, subject, None)
     ending = clear_form(key, override, picture)
     # The drain's details arrive with the daemon's next event. Until then, the form can clear the

@@ -69,5 +69,6 @@ def test_old_ttl_is_dropped_with_the_first_change_after_it_has_run_out() -> None
     world = lowered()
     world.wait(3700)
     world.vote_all({C: "down"})
-    assert world.state.checkpoint.owned[KEY] == OwnedRRset("example.org", 2, (A, B))
+    owned = replace(world.state.checkpoint.owned[KEY], withdrawn=msgspec.UNSET)
+    assert owned == OwnedRRset("example.org", 2, (A, B))
     assert b"old_ttl" not in msgspec.json.encode(world.state.checkpoint.owned[KEY])

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from dnslb.advice.config_warnings import find_config_warnings
 from dnslb.advice.long_ttl import long_ttl
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.text import join_limited, plural
+from dnslb.api.text import is_or_are, join_limited, plural
 from dnslb.decide.status import explanations
 from dnslb.model.balancers.loadbalancer import LoadBalancer, share_of
 from dnslb.model.state.decision_settings import Settings
@@ -24,7 +24,30 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         text = f"{view.name} cannot fail over, because dnslb has stopped updating it: {view.frozen}"
         return [StatusAlert.new("critical", Kind.FROZEN, view.name, text, step)]
     advice = _configuration_alerts(lb, view, settings) if lb and settings.providers else ()
-    return [*advice, *_health_alerts(view, settings)]
+    return [*advice, *_health_alerts(view, settings), *_override_alerts(view, settings)]
+
+
+def _override_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:
+    """Yield the alerts about drains and force-downs that may not do what the operator meant."""
+    if shown := view.last_resorts:
+        text = (
+            f"{view.name}: {join_limited(shown, 3)} {is_or_are(shown)} drained, but published as "
+            "a last resort, because no other endpoint is healthy"
+        )
+        step = "before you stop a drained server, repair or add another endpoint"
+        yield StatusAlert.new("warning", Kind.DRAIN_IGNORED, view.name, text, step)
+    for first in view.returned[:1]:
+        text = (
+            f"{view.name}: {first.target} may now be another server, but is still "
+            f"{explanations.describe_override(first)}; that override was set for {first.endpoint}"
+        )
+        if others := [one.target for one in view.returned[1:]]:
+            text += f"; the same applies to {join_limited(others, 3)}"
+        step = (
+            f"if it is the same server, repeat the {first.kind} of {first.target}; otherwise run "
+            f"{explanations.clear_command(first, settings)}"
+        )
+        yield StatusAlert.new("warning", Kind.ADDRESS_REUSED, view.name, text, step)
 
 
 def _configuration_alerts(

@@ -51,7 +51,7 @@ def override_and_pause_alerts(
         subject = shlex.quote(override.endpoint)
         if override.expires_wall is None:
             kind, text = Kind(f"endless-{override.kind}"), f"{text}; this override has no expiry"
-            step = f"dnslbctl{only} clear {subject}"
+            step = explanations.clear_command(override, settings)
         else:
             kind, text = Kind(f"ending-{override.kind}"), f"{text}; this override expires soon"
             step = (

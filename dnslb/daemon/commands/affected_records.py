@@ -1,0 +1,96 @@
+"""Finds the records in which ``--wait`` follows a command's addresses. No I/O.
+
+Clients get an address from DNS, not from the configuration. A record therefore counts if its name
+has the address as an endpoint, publishes it, or may still have it in resolver caches.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import NamedTuple
+
+from dnslb.decide.events_and_actions import RespondToCommand
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.balancers.site_names import site_in
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.operator_commands import Command
+from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
+
+
+class Record(NamedTuple):
+    """One address at one name."""
+
+    name: str
+    address: str
+    zone: str
+    is_published: bool | None
+    """None while the name's records are unknown."""
+    ttl: int
+    view: LoadBalancerView | None = None
+    """None if the name is no longer configured."""
+    endpoints: tuple[EndpointView, ...] = ()
+    """The name's endpoints that have the address."""
+
+    @property
+    def key(self) -> RRsetKey:
+        return RRsetKey(self.name, rtype_of(self.address))
+
+    @property
+    def is_wanted(self) -> bool:
+        return self.view is not None and self.address in self.view.desired
+
+
+def with_all_names(status: Status, answer: RespondToCommand) -> RespondToCommand:
+    """Extend ``answer`` to every name that has one of its addresses in DNS, or recently had."""
+    addresses = frozenset(answer.addresses)
+    names = {name for name, _ in _traces(status, addresses)}
+    views = status.loadbalancers.values()
+    names.update(view.name for view in views if not addresses.isdisjoint(view.published or ()))
+    return replace(answer, lbs=(*answer.lbs, *sorted(names.difference(answer.lbs))))
+
+
+def followed(status: Status, command: Command, answer: RespondToCommand) -> RespondToCommand:
+    """Return ``answer`` with the names to wait for. A URL, a port or ``--lb`` limits them."""
+    selector = normalize_selector(command.subjects[0])
+    is_whole = command.lb is None and (selector in answer.addresses or site_in(selector))
+    return with_all_names(status, answer) if command.kind == "drain" and is_whole else answer
+
+
+def affected_records(status: Status, answer: RespondToCommand) -> Iterator[Record]:
+    """Yield the records of the addresses in ``answer`` at the names in it."""
+    traces = _traces(status, frozenset(answer.addresses))
+    for name in answer.lbs:
+        view, listed = status.loadbalancers.get(name), dict[str, list[EndpointView]]()
+        for one in view.endpoints if view else ():
+            listed.setdefault(one.endpoint.address, []).append(one)
+        for address in answer.addresses:
+            if view is None:
+                yield from _released(status, name, address) if (name, address) in traces else ()
+                continue
+            is_in = None if view.published is None else address in view.published
+            if is_in or address in listed or (name, address) in traces:
+                endpoints = tuple(listed.get(address, ()))
+                yield Record(name, address, view.zone or "", is_in, view.ttl, view, endpoints)
+
+
+def _released(status: Status, name: str, address: str) -> Iterator[Record]:
+    """Yield the record at a name that is not configured, unless dnslb has given it up."""
+    key = RRsetKey(name, rtype_of(address))
+    written = (one for one in status.changes if one.key == key and one.applied_wall is not None)
+    if (owned := status.released_rrsets.get(key)) is not None:
+        yield Record(name, address, owned.zone, address in owned.addresses, owned.ttl)
+    elif (last := next(written, None)) is not None and address not in last.after:
+        yield Record(name, address, last.zone, False, last.ttl_before)
+
+
+def _traces(status: Status, addresses: frozenset[str]) -> set[tuple[str, str]]:
+    """Return each name and address that has an override, a recent change or a released record."""
+    seen: list[tuple[str, Iterable[str]]]
+    seen = [(one.key.name, (*one.before, *one.after)) for one in status.changes]
+    seen += [(key.name, one.addresses) for key, one in status.released_rrsets.items()]
+    for key, withdrawn in status.withdrawn.items():
+        seen += [(key.name, (address,)) for address, until in withdrawn if until > status.at.wall]
+    found = {(name, one) for name, values in seen for one in addresses.intersection(values)}
+    return found.union(pair for pair in status.operator.by_address if pair[1] in addresses)

@@ -1,0 +1,205 @@
+"""``drain --wait`` follows the address through the records, on a real controller's status."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dnslb.daemon.commands import propagation_wait as waiting
+from dnslb.daemon.commands.affected_records import followed
+from dnslb.decide.events_and_actions import (
+    CommandReceived,
+    PublicationChecked,
+    RespondToCommand,
+    SettingsChanged,
+)
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.command_stamp import Stamp
+from dnslb.model.dns.records import ConfirmedRRset, VerificationReport
+from dnslb.model.operator_commands import Command
+from tests.decide.world import World, balancer, endpoint, settings
+
+WWW, API, ONE, TWO = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
+BOTH, ALONE = balancer(WWW, ONE, TWO, ttl=300), balancer(WWW, ONE, ttl=300)
+SLOW = balancer(API, ONE, f"tcp://{TWO}:443", ttl=3600)
+
+
+class Waiter:
+    """A controller, and the state of a ``drain --wait`` on it."""
+
+    def __init__(self, *lbs: LoadBalancer, unverified: str | None = "it is turned off") -> None:
+        self.world = World(settings(*lbs, unverified=unverified)).start()
+        self.began_wall = self.world.now.wall
+        self.run(5000)
+
+    def run(self, seconds: float = 1) -> None:
+        self.world.vote_all("up")
+        self.world.wait(seconds)
+
+    def reload(self, *lbs: LoadBalancer) -> None:
+        self.world.settings = replace(self.world.settings, loadbalancers=lbs)
+        self.world.feed(SettingsChanged(self.world.settings))
+        self.run()
+
+    def restart(self) -> None:
+        old = self.world
+        state = from_bytes(to_bytes(SavedState(old.state)), "the file").state
+        self.world = World(old.settings, records=old.records, state=state, now=old.now).start()
+        self.began_wall = old.now.wall
+        self.run()
+
+    def drain(self, subject: str = TWO, lb: str | None = None) -> RespondToCommand:
+        stamp = Stamp.make(0, self.world.token, self.world.now.boot)
+        self.command = Command(
+            "drain", (subject,), "kim", "test", lb, wait=True, id="1", stamp=stamp
+        )
+        return self.send()
+
+    def send(self) -> RespondToCommand:
+        self.world.feed(CommandReceived(-1, self.command))
+        self.answer = self.world.answers[-1]
+        return self.answer
+
+    def state(self) -> float | str | None:
+        """Return why the wait fails, or else its remaining seconds if they are known."""
+        status = self.world.status
+        asked = (status, self.command, followed(status, self.command, self.answer))
+        done_wall = waiting.effective_wall(*asked, self.began_wall)
+        return waiting.why_blocked(*asked) or (done_wall and done_wall - self.world.now.wall)
+
+
+@pytest.mark.parametrize("lbs", [[ALONE], []], ids=["address removed", "name removed"])
+@pytest.mark.parametrize(("subject", "lb"), [(TWO, None), (f"{TWO}:80", None), (TWO, WWW)])
+def test_wait_continues_when_the_address_is_no_longer_configured(
+    lbs: list[LoadBalancer], subject: str, lb: str | None
+) -> None:
+    waiter = Waiter(BOTH)
+    waiter.drain(subject, lb)
+    waiter.reload(*lbs)
+    assert waiter.state() == 299
+
+
+@pytest.mark.parametrize("subject", [TWO, f"{TWO}:80"])
+def test_retry_under_a_new_leader_still_waits_for_the_removed_address(subject: str) -> None:
+    waiter = Waiter(BOTH)
+    waiter.drain(subject)
+    waiter.reload(ALONE)
+    waiter.restart()
+    assert waiter.send().sentence == f"drain {subject} was applied"
+    assert waiter.state() == 299
+    assert waiter.drain(subject, WWW).ok, "the operator can also repeat the command"
+
+
+def test_retry_that_finds_no_address_fails() -> None:
+    waiter = Waiter(balancer(WWW, ONE, replace(endpoint(f"tcp://{TWO}:80"), site="fra")))
+    waiter.drain("site:fra")
+    waiter.reload(ALONE)
+    waiter.send()
+    assert "cannot tell which addresses to wait for" in str(waiter.state())
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_wait_includes_a_name_that_dropped_the_address_before_the_drain(restarts: bool) -> None:
+    waiter = Waiter(BOTH, SLOW)
+    waiter.reload(BOTH, balancer(API, ONE, ttl=3600))
+    if restarts:
+        waiter.restart()
+    waiter.drain()
+    assert waiter.state() == 3599
+
+
+def test_unrelated_name_with_a_long_ttl_does_not_delay_the_wait_after_a_restart() -> None:
+    waiter = Waiter(BOTH, SLOW)
+    waiter.reload(BOTH, balancer(API, ONE, ttl=3600))
+    waiter.run(5000)
+    waiter.restart()
+    waiter.drain()
+    assert waiter.state() == 300
+
+
+def test_ttl_under_a_new_leader_runs_from_when_a_lagging_name_server_catches_up() -> None:
+    waiter = Waiter(BOTH, unverified=None)
+    waiter.drain()
+    waiter.restart()
+    waiter.run(100)
+    assert waiter.state() is None
+    world = waiter.world
+    seen = tuple(ConfirmedRRset(one, 100.0) for one in world.expected["example.org"].values())
+    world.feed(PublicationChecked(VerificationReport("example.org", seen, ())))
+    assert waiter.state() == 300
+
+
+def test_released_name_fails_the_wait_until_its_records_are_deleted() -> None:
+    waiter = Waiter(BOTH, SLOW)
+    waiter.reload(BOTH)
+    waiter.drain()
+    assert waiter.state() == (
+        f"{TWO} is still in DNS for {API}, which is no longer configured; restore that name, or "
+        f"run dnslbctl release {API} --delete"
+    )
+    assert waiter.drain(f"{TWO}:80").ok
+    assert waiter.state() == 300
+    assert waiter.world.command("release", API, delete=True).ok
+    waiter.drain()
+    assert waiter.state() == 3600
+
+
+def test_refusal_for_an_address_that_only_a_released_name_has_names_that_record() -> None:
+    waiter = Waiter(ALONE, SLOW)
+    waiter.reload(ALONE)
+    assert f"it is still in DNS for {API}, which is no longer" in waiter.drain().sentence
+
+
+def test_frozen_name_fails_the_wait() -> None:
+    waiter = Waiter(BOTH, SLOW)
+    waiter.reload(BOTH, replace(SLOW, endpoints=(), fault="invalid endpoint"))
+    waiter.drain()
+    assert waiter.state() == (
+        f"{TWO} stays in DNS for {API}: the load balancer is frozen (invalid endpoint); fix that, "
+        "then run dnslbctl reload"
+    )
+
+
+def test_paused_name_that_no_longer_lists_the_address_fails_the_wait() -> None:
+    waiter = Waiter(BOTH, SLOW)
+    waiter.world.command("pause", API)
+    waiter.reload(BOTH, balancer(API, ONE))
+    waiter.drain()
+    assert str(waiter.state()).endswith(f"to resume, run dnslbctl resume {API}")
+
+
+def test_last_address_of_a_later_name_fails_the_wait() -> None:
+    waiter = Waiter(BOTH)
+    waiter.drain()
+    waiter.reload(BOTH, balancer(API, TWO))
+    waiter.run(10)
+    assert str(waiter.state()).startswith(f"{TWO} stays in DNS for {API}: ")
+    assert str(waiter.state()).endswith("repair or add another endpoint, then repeat the command")
+
+
+def test_site_drain_fails_the_wait_where_the_address_has_no_site() -> None:
+    waiter = Waiter(balancer(WWW, ONE, replace(endpoint(f"tcp://{TWO}:80"), site="fra")), SLOW)
+    waiter.drain("site:fra")
+    assert waiter.state() == (
+        f"{TWO} stays in DNS for {API}: it is not part of the site there; drain {TWO} itself"
+    )
+
+
+def test_force_up_during_the_wait_fails_it() -> None:
+    waiter = Waiter(BOTH)
+    waiter.drain()
+    waiter.world.command("force-up", TWO, by="eve")
+    assert 'forced up by eve (reason "test"); clear that' in str(waiter.state())
+
+
+@pytest.mark.parametrize(("subject", "lb"), [(f"{TWO}:80", None), (TWO, WWW)])
+def test_names_that_the_command_does_not_select_are_only_listed(
+    subject: str, lb: str | None
+) -> None:
+    waiter = Waiter(BOTH, SLOW)
+    waiter.drain(subject, lb)
+    assert waiter.state() == 300
+    lines = waiting.describe_propagation(waiter.world.status, waiter.command, waiter.answer)
+    assert lines[0] == f"{TWO} is still in DNS for {API}, which this command does not cover"

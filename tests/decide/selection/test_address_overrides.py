@@ -1,0 +1,243 @@
+"""A drain or force-down follows its address when the check changes (`safety.md` 4.3)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from dnslb.control.serializers import active_command_messages, override_message
+from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.operator_commands import CommandKind, Override, SetOverrides
+from dnslb.model.state.stored_state import StoredState
+from dnslb.model.views.status import StatusAlert
+from tests.decide.world import World, balancer, endpoint, settings
+
+WWW, ONE, TWO, THREE = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
+OLD, NEW, TLS = f"http://{TWO}:80/old", f"http://{TWO}:8080/new", f"tcp://{TWO}:443"
+each_kind = pytest.mark.parametrize("kind", ["drain", "force-down"])
+
+
+def www(*checks: str | Endpoint) -> LoadBalancer:
+    return balancer(WWW, ONE, *checks)
+
+
+def run(world: World, *down: str) -> World:
+    for _ in range(3):
+        world.vote_all({one: "down" if one in down else "up" for one in (ONE, TWO)})
+        world.wait(10)
+    return world
+
+
+def started(lb: LoadBalancer, *overrides: Override) -> World:
+    return run(World(settings(lb), state=StoredState().apply(SetOverrides(overrides))).start())
+
+
+def reload(world: World, lb: LoadBalancer) -> World:
+    world.settings = settings(lb)
+    world.feed(SettingsChanged(world.settings))
+    return run(world)
+
+
+def restart(world: World, lb: LoadBalancer) -> World:
+    state = from_bytes(to_bytes(SavedState(world.state)), "the file").state
+    again = World(settings(lb), records=world.records, state=state, now=world.now)
+    return run(again.start())
+
+
+def alert(world: World, kind: str) -> StatusAlert:
+    (found,) = [one for one in world.status.attention if one.kind == kind]
+    return found
+
+
+Change = Callable[[World, LoadBalancer], World]
+each_change = pytest.mark.parametrize("change", [reload, restart])
+
+
+@each_kind
+@each_change
+@pytest.mark.parametrize(
+    ("subject", "lb"), [(TWO, None), (TWO, WWW), (OLD, None), (f"{TWO}:80", None)]
+)
+def test_override_holds_under_a_new_check_until_it_is_cleared(
+    kind: CommandKind, change: Change, subject: str, lb: str | None
+) -> None:
+    world = started(www(OLD))
+    assert world.command(kind, subject, lb=lb).ok
+    world = change(run(world), www(NEW))
+    assert world.dns(WWW) == (ONE,)
+    assert list(world.state.operator.overrides) == [(WWW, OLD)], "older releases know this key"
+    assert "address-reused" not in world.kinds()
+    assert world.command("clear", subject, lb=lb).ok
+    assert run(world).dns(WWW) == (ONE, TWO)
+
+
+@each_kind
+def test_override_beats_a_force_up_of_the_site_that_the_address_moves_to(kind: CommandKind) -> None:
+    first = replace(endpoint(f"tcp://{ONE}:80"), site="fra")
+    world = started(balancer(WWW, first, OLD))
+    assert world.command(kind, TWO).ok
+    assert world.command("force-up", "site:fra").ok
+    moved = replace(endpoint(NEW), site="fra")
+    assert reload(world, balancer(WWW, first, moved)).dns(WWW) == (ONE,)
+
+
+def test_force_up_stays_with_its_check() -> None:
+    world = started(www(OLD))
+    assert world.command("force-up", TWO).ok
+    assert run(reload(world, www(NEW)), TWO).dns(WWW) == (ONE,)
+    assert active_command_messages(world.status)[0]["unmatched"]
+
+
+@pytest.mark.parametrize("subject", [TWO, NEW])
+def test_later_force_up_replaces_the_drain_of_an_earlier_check(subject: str) -> None:
+    world = started(www(OLD))
+    world.command("drain", TWO)
+    answer = reload(world, www(NEW)).command("force-up", subject)
+    assert "this replaces the drain by kim" in answer.sentence
+    assert run(world, TWO).dns(WWW) == (ONE, TWO)
+    assert list(world.state.operator.overrides) == [(WWW, NEW)]
+
+
+def test_drain_of_a_removed_check_beats_the_force_up_of_another_check() -> None:
+    world = started(www(OLD, TLS))
+    world.command("drain", OLD)
+    world.command("force-up", TLS)
+    assert run(world).dns(WWW) == reload(world, www(TLS)).dns(WWW) == (ONE,)
+
+
+def test_clear_of_a_url_ends_only_that_override() -> None:
+    world = started(www(OLD, TLS))
+    world.command("drain", OLD, by="eve")
+    world.command("drain", TLS)
+    assert reload(world, www(TLS)).command("clear", TLS).ok
+    repeated = run(world).command("clear", TLS)
+    assert (repeated.ok, run(world).dns(WWW)) == (False, (ONE,))
+    assert repeated.sentence == (
+        f'{TWO} is drained by eve (reason "test"), but under an earlier check; to end that, run '
+        f"dnslbctl --lb {WWW} clear {OLD}"
+    )
+    assert world.command("clear", OLD, lb=WWW).ok
+    assert run(world).dns(WWW) == (ONE, TWO)
+
+
+def test_drain_of_an_address_can_be_cleared_through_its_new_check() -> None:
+    world = started(www(OLD))
+    world.command("drain", TWO)
+    assert reload(world, www(NEW)).command("clear", NEW, lb=WWW).ok
+    assert run(world).dns(WWW) == (ONE, TWO)
+
+
+def test_short_drain_of_the_new_check_does_not_end_the_earlier_one() -> None:
+    world = started(www(OLD))
+    world.command("drain", OLD)
+    assert reload(world, www(NEW)).command("drain", NEW, expires_wall=world.now.wall + 5).ok
+    assert run(world).dns(WWW) == (ONE,)
+    assert list(world.state.operator.overrides) == [(WWW, OLD)]
+
+
+def test_repeated_drain_of_the_address_renews_the_override_of_the_earlier_check() -> None:
+    world = started(www(OLD))
+    world.command("drain", TWO)
+    assert reload(world, www(NEW)).command("drain", TWO, expires_wall=world.now.wall + 5).ok
+    assert run(world).dns(WWW) == (ONE, TWO)
+
+
+def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
+    def shown() -> list[str | None]:
+        views = world.status.loadbalancers[WWW].endpoints[1:]
+        messages = [override_message(one.override) for one in views]
+        return [None if one is None else one.get("subject", "its own") for one in messages]
+
+    world = started(www(OLD, TLS))
+    world.command("drain", OLD)
+    assert shown() == ["its own", None]
+    reload(world, www(NEW, TLS))
+    assert shown() == [OLD, OLD]
+
+
+@pytest.mark.parametrize("steps", [[[NEW]], [[], [OLD]], [[], [NEW], [OLD]]])
+def test_drain_of_the_same_server_has_no_last_resort(steps: list[list[str]]) -> None:
+    world = started(www(OLD))
+    world.command("drain", TWO)
+    for checks in steps:
+        reload(world, www(*checks))
+    assert run(world, ONE).dns(WWW) == (ONE,)
+    assert "address-reused" not in world.kinds()
+
+
+@each_change
+def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning(
+    change: Change,
+) -> None:
+    world = started(www(OLD))
+    world.command("drain", TWO)
+    assert "unmatched" not in active_command_messages(world.status)[0]
+    assert active_command_messages(reload(run(world), www()).status)[0]["unmatched"]
+    world = change(world, www(NEW))
+    assert world.dns(WWW) == (ONE,)
+    warning = alert(world, "address-reused")
+    assert warning.sentence == (
+        f'{WWW}: {TWO} may now be another server, but is still drained by kim (reason "test"); '
+        f"that override was set for {OLD}"
+    )
+    assert warning.next == (
+        f"if it is the same server, repeat the drain of {TWO}; otherwise run dnslbctl --lb {WWW} "
+        f"clear {OLD}"
+    )
+    assert run(world, ONE).dns(WWW) == (TWO,)
+    assert f"{TWO} is drained, but published" in alert(world, "drain-ignored").sentence
+    assert run(run(world)).command("drain", TWO).ok
+    assert not {"address-reused", "drain-ignored"} & {*run(world, ONE).kinds()}
+    assert world.dns(WWW) == (ONE,)
+
+
+def test_configuration_error_is_not_an_absence() -> None:
+    world = started(www(OLD))
+    world.command("drain", TWO)
+    reload(world, replace(www(), endpoints=(), fault="invalid endpoint"))
+    assert run(reload(world, www(NEW)), ONE).dns(WWW) == (ONE,)
+
+
+@pytest.mark.parametrize(("at_upgrade", "is_doubted"), [(OLD, False), (NEW, True)])
+def test_override_of_an_earlier_release_follows_its_address(
+    at_upgrade: str, is_doubted: bool
+) -> None:
+    world = started(www(at_upgrade), Override(WWW, OLD, "drain", "test", "kim", 1_700_000_000.0))
+    assert reload(world, www(NEW)).dns(WWW) == (ONE,)
+    assert ("address-reused" in world.kinds()) == is_doubted
+    assert run(world, ONE).dns(WWW) == ((TWO,) if is_doubted else (ONE,))
+
+
+def test_force_up_that_followed_a_lapsed_drain_in_an_earlier_release_stays_in_effect() -> None:
+    drain = Override(WWW, OLD, "drain", "test", "kim", 1_699_999_000.0)
+    force = Override(WWW, NEW, "force-up", "test", "kim", 1_699_999_500.0)
+    assert started(www(NEW), drain, force).dns(WWW) == (ONE, TWO)
+
+
+@each_kind
+def test_address_that_awaits_its_replacement_can_be_taken_out(kind: CommandKind) -> None:
+    world = reload(started(www(OLD)), www(THREE))
+    assert world.dns(WWW) == (ONE, TWO), "the health of its replacement is unknown"
+    assert world.command(kind, TWO).ok
+    assert run(world).dns(WWW) == (ONE,)
+
+
+def test_drained_address_that_is_removed_during_downtime_awaits_no_replacement() -> None:
+    world = started(www(OLD))
+    world.command("pause")
+    world.command("drain", TWO)
+    world = restart(world, www(THREE))
+    assert world.command("resume").ok
+    assert run(world).dns(WWW) == (ONE,)
+
+
+def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
+    world = started(www(replace(endpoint(OLD), site="fra")))
+    assert world.command("drain", "site:fra").ok
+    assert "drain-ignored" not in run(world).kinds()
+    assert alert(run(world, ONE), "drain-ignored").severity == "warning"
+    assert active_command_messages(reload(world, www(OLD)).status)[0]["unmatched"]
