@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from pathlib import Path
 
 from tests.generated.scenario import (
+    ANCHOR,
     BARE_CHECKS,
     FALLBACK,
     HOSTS_ZONE,
+    Provider,
     Scenario,
     host_name,
     internal_address,
 )
 from tests.generated.world import Balancer, World
+
+AGENT_PORT = 8443
 
 
 def url(check: str, host: str) -> str:
@@ -36,13 +41,42 @@ def _toml_value(value: object) -> str:
     return json.dumps(value)
 
 
-def write_all(world: World, directory: Path, provider_settings: dict[str, object]) -> None:
-    """Write the targets files, and the configuration file ``MEMBER.toml`` of each member."""
+def write_all(
+    world: World, directory: Path, provider_settings: Mapping[Provider, dict[str, object]]
+) -> None:
+    """Write the targets files, and the file ``MEMBER.toml`` of each member that is not outdated."""
     _write_targets_files(world, directory)
-    tables = _load_balancer_tables(world, directory)
+    tables = "".join(_provider_text(*one) for one in provider_settings.items())
+    tables += _load_balancer_tables(world, directory)
     for member in world.scenario.member_ids:
-        settings = _member_settings(world.scenario, directory, member) | provider_settings
-        (directory / f"{member}.toml").write_text(_toml(settings) + tables)
+        if member != world.outdated_member:
+            settings = _member_settings(world.scenario, directory, member)
+            settings |= _agent_settings(world.scenario, directory, member)
+            (directory / f"{member}.toml").write_text(_toml(settings) + tables)
+
+
+def _provider_text(provider: Provider, settings: dict[str, object]) -> str:
+    if not provider.name:
+        return _toml({"provider": provider.kind} | settings)
+    table = {"type": provider.kind, "zones": list(provider.zones)} | settings
+    return f"[provider.{provider.name}]\n{_toml(table)}"
+
+
+def member_address(member: str) -> str:
+    return f"127.0.0.{member[1]}"
+
+
+def _agent_settings(scenario: Scenario, directory: Path, member: str) -> dict[str, object]:
+    settings = {"anchors": [url("tcp", scenario.address(ANCHOR))]} if scenario.anchors else {}
+    if not scenario.agents:
+        return settings
+    return settings | {
+        "agents": scenario.agent_ids,
+        "healthd-listen": f"{member_address(member)}:{AGENT_PORT}",
+        "healthd-ca": f"{directory}/pki/ca.crt",
+        "healthd-crt": f"{directory}/pki/{member}.crt",
+        "healthd-key": f"{directory}/pki/{member}.key",
+    }
 
 
 def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[str, object]:
@@ -50,7 +84,6 @@ def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[s
         "instance-identifier": member,
         "control-socket": str(directory / f"{member}.sock"),
         "port": 0,
-        "provider": scenario.provider,
         "owner-id": "generated",
         **({} if scenario.journal else {"journal-max-age": 0}),
     }
@@ -59,8 +92,8 @@ def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[s
     return settings | {
         "election": "raft",
         "raft-dir": str(directory / "state"),
-        "raft-address": f"127.0.0.{member[1]}:7000",
-        "raft-first-members": [f"{one}=127.0.0.{one[1]}:7000" for one in scenario.member_ids],
+        "raft-address": f"{member_address(member)}:7000",
+        "raft-first-members": [f"{one}={member_address(one)}:7000" for one in scenario.member_ids],
         "raft-profile": scenario.raft_profile,
     }
 

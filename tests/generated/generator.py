@@ -10,7 +10,7 @@ import random
 from collections.abc import Iterator
 from dataclasses import replace
 
-from tests.generated.scenario import BARE_CHECKS, Name, Scenario, Step
+from tests.generated.scenario import ANCHOR, BARE_CHECKS, Name, Scenario, Step
 
 NAME_COUNTS = {
     1: 22,
@@ -59,8 +59,14 @@ THEMES = {
     "stale": 0.6,
     "unknown": 0.4,
     "approve": 0.5,
+    "rolling_deploy": 1.5,
+    "restored_address": 1.2,
+    "external_edit": 1,
 }
-CLUSTER_THEMES = {"leader": 8, "cut": 4}
+CLUSTER_THEMES = {"leader": 7, "cut": 4, "rolling_restart": 3, "rollout": 6}
+AGENT_THEMES = {"disagreement": 7, "offline_agents": 3}
+PROVIDER_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit")
+LEFTOVERS = {"": 3, "stale-id": 1, "subzone": 1, "private-subzone": 1.5, "private-namesake": 0.5}
 
 
 def generate(seed: int) -> Scenario:
@@ -71,13 +77,18 @@ class _Generator:
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self.random = random.Random(seed)
-        self.provider = self.pick({"bind": 4, "file": 2, "cloudflare": 2, "route53": 2})
+        self.provider = self.pick(
+            {"bind": 4, "file": 2, "cloudflare": 2, "route53": 2.5, "exec": 3}
+        )
+        self.second = self.pick({"": 12, "bind": 1, "exec": 0.6, "route53": 0.4})
         self.members = self.pick({1: 6, 3: 1})
+        self.agents = self.pick({0: 12, 2: 2, 1: 0.2} if self.members == 1 else {0: 8, 2: 1})
+        self.anchors = self.chance(0.5 if self.agents else 0.15)
         self.servers = list(range(1, self.pick(SERVER_COUNTS) + 1))
         self.sites = self.pick({0: 4, 2: 2, 3: 1})
         self.leftover = ""
         if self.provider == "route53":
-            self.leftover = self.pick({"": 3, "stale-id": 1, "subzone": 1})
+            self.leftover = self.pick(LEFTOVERS)
         self.names = self.make_names()
         self.new_servers = iter(range(len(self.servers) + 1, 200))
 
@@ -91,6 +102,7 @@ class _Generator:
         ipv6_share = self.pick({0: 6, 0.4: 3, 1: 1})
         slow_share = self.pick({0: 3, 0.5: 1})
         numbers = range(1, len(self.servers) + 4)
+        has_exec = "exec" in (self.provider, self.second)
         return Scenario(
             self.seed,
             tuple(self.names),
@@ -102,9 +114,15 @@ class _Generator:
             slow=tuple(one for one in numbers if self.chance(slow_share)),
             guard=self.chance(0.6),
             journal=self.chance(0.3),
-            transfers=self.provider != "bind" or self.chance(0.7),
+            transfers="bind" not in (self.provider, self.second) or self.chance(0.7),
             leftover=self.leftover,
             sites=self.sites,
+            second=self.second,
+            shared=bool(self.second) and self.chance(0.5),
+            verifies=self.leftover.endswith("subzone") or self.chance(0.4 if has_exec else 0.85),
+            call_s=self.pick({0.05: 3, 0.3: 2, 1: 1}) if has_exec else 0.05,
+            agents=self.agents,
+            anchors=self.anchors,
         )
 
     # ---------------------------------------------------------------------------------- names
@@ -116,13 +134,18 @@ class _Generator:
             count = min(count, 3)
         elif zone_count > 3:
             count = max(count, zone_count)
+        elif self.agents:
+            count = min(count, 11)  # Each agent runs all checks.
         zones = ["example.org", *(f"z{number}.example" for number in range(1, zone_count))]
         templates = [self.make_template() for _ in range(self.pick({1: 3, 2: 2, 4: 2}))]
         is_same_servers = self.chance(0.3)
         names = []
         for number in range(count + self.pick({0: 3, 1: 4, 6: 1})):
             template, zone = self.random.choice(templates), zones[number % zone_count]
-            in_subzone = self.leftover == "subzone" and zone == "example.org" and number < 4
+            in_subzone = self.leftover.endswith("subzone") and zone == "example.org" and number < 4
+            if self.leftover == "private-subzone":
+                # Only a record with the name's endpoints shows that the public zone is meant.
+                in_subzone &= number < count and template.existing == "same"
             name = replace(template, label=f"n{number}{'.eu' if in_subzone else ''}", zone=zone)
             if number >= count:
                 name = replace(name, later=True, existing="none")
@@ -133,7 +156,8 @@ class _Generator:
         source = self.pick(SOURCES)
         checks = {"tcp": 2, "http": 2, "https": 1}
         if source == "static":
-            checks |= dict.fromkeys(BARE_CHECKS, 2) | {"exec": 0.3, "none": 0.1}
+            checks |= dict.fromkeys(BARE_CHECKS, 2) | {"none": 0.1}
+            checks |= {} if self.agents else {"exec": 0.3}
             checks |= dict.fromkeys(SERVICE_CHECKS, 0.15)
         name = Name(
             "",
@@ -168,11 +192,16 @@ class _Generator:
     def make_steps(self) -> Iterator[Step]:
         themes = THEMES | (CLUSTER_THEMES if self.members > 1 else {})
         themes |= {"site_failure": 3} if self.sites else {}
+        themes |= AGENT_THEMES if self.members + self.agents > 1 else {}
+        themes |= {"anchor_failure": 3, "offline_agents": 3} if self.anchors else {}
         chosen = [self.pick(themes) for _ in range(3)]
         name = self.name()
         if self.chance(0.1):
             yield self.fail(name, wait=0)
-        if self.chance(0.3):
+        if self.anchors and self.chance(0.4):
+            yield Step("start", wait=0.5)
+            yield from self.rolling_deploy(name)
+        elif self.chance(0.3):
             yield Step("start", wait=self.random.choice([0.5, 3, 7, 8, 9]))
             yield self.fail(name)
         else:
@@ -180,7 +209,9 @@ class _Generator:
         for _ in range(
             2 if len(self.names) > 30 or self.members > 1 else self.random.randint(2, 3)
         ):
-            yield from getattr(self, self.random.choice(chosen))(self.name())
+            provider = self.random.randrange(2) if self.second else 0
+            for step in getattr(self, self.random.choice(chosen))(self.name()):
+                yield replace(step, provider=provider) if step.action in PROVIDER_STEPS else step
 
     def name(self) -> Name:
         return self.random.choice([name for name in self.names if not name.later])
@@ -250,16 +281,10 @@ class _Generator:
         yield Step("start", wait=self.pause_s())
         yield from self.failure(self.name())
 
-    def provider_fault(self) -> str:
-        return (
-            "reload"
-            if self.provider == "file"
-            else self.pick({"down": 2, "hang": 2, "deny": 2, "error": 1})
-        )
-
     def provider_outage(self, name: Name) -> Iterator[Step]:
         zone = name.zone if self.chance(0.4) else ""
-        yield Step("break", target=zone, how=self.provider_fault(), wait=self.pick({0: 2, 7: 1}))
+        how = self.pick({"down": 2, "hang": 2, "deny": 2, "error": 1})
+        yield Step("break", target=zone, how=how, wait=self.pick({0: 2, 7: 1}))
         yield self.fail(name, self.pick({None: 2, 3: 1, 15: 1}))
         if self.chance(0.3):
             yield from self.random.choice([self.failure, self.restart])(self.name())
@@ -271,7 +296,7 @@ class _Generator:
 
     def refusal(self, name: Name) -> Iterator[Step]:
         new = next(self.new_servers)
-        yield Step("refuse", new, name.fqdn, wait=0)
+        yield Step("refuse", new, name.fqdn, self.pick({"": 1, "name": 1}), wait=0)
         for one in dict.fromkeys([name, self.name()]):
             old = self.server(one) if self.chance(0.4) else 0
             yield Step("replace", old, one.fqdn, str(new), wait=0)
@@ -296,6 +321,83 @@ class _Generator:
     def approve(self, name: Name) -> Iterator[Step]:
         yield self.fail(name)
         yield Step("approve")
+
+    def rolling_deploy(self, name: Name) -> Iterator[Step]:
+        """Restart the servers one after another, while one of them fails for good."""
+        failure = self.fail(name, wait=0)
+        others = [server for server in self.servers if server != failure.server][:6]
+        gap_s, how = self.random.choice([1, 2, 4]), self.pick({"refused": 3, "error": 1})
+        for number, server in enumerate(others * self.pick({1: 2, 2: 1})):
+            yield Step("fail", server, how=how, wait=gap_s)
+            yield Step("recover", server, wait=0 if others[1:] else gap_s)
+            if not number:
+                yield failure
+        yield Step("recover", failure.server, wait=self.pause_s())
+
+    def restored_address(self, name: Name) -> Iterator[Step]:
+        yield (failure := self.fail(name))
+        yield Step("wait", wait=self.random.choice([0, 3, 15]))
+        yield Step("edit", failure.server, name.fqdn, "restore")
+        yield Step("recover", failure.server, wait=self.pause_s())
+
+    def external_edit(self, name: Name) -> Iterator[Step]:
+        how = self.pick({"foreign": 2, "remove": 2, "delete": 1})
+        yield Step("edit", self.server(name), name.fqdn, how, self.random.choice([0, 1.1, 5]))
+        if self.chance(0.7):
+            yield self.fail(name, wait=15)
+        yield Step("sync")
+
+    def disagreement(self, name: Name) -> Iterator[Step]:
+        """Have some agents lose their path to one server, perhaps while another agent is down."""
+        agents = self.shuffled_agents()
+        server = self.random.choice([*name.servers, *name.standby])
+        if self.chance(0.5):
+            yield Step("agent_fault", target=agents.pop(), how="stop", wait=0)
+        for agent in agents[: self.random.randint(1, len(agents) // 2 + 1)]:
+            yield Step("agent_fault", server, agent, "blind", wait=0)
+        yield Step("wait", wait=self.pick({None: 1, 8: 1}))
+        yield from self.failure(name)
+        yield Step("agents_recover", wait=self.pause_s())
+
+    def offline_agents(self, name: Name) -> Iterator[Step]:
+        agents = self.shuffled_agents()
+        for agent in agents[: self.random.randint(1, len(agents) // 2 + 1)]:
+            yield Step("agent_fault", target=agent, how="offline", wait=self.pick({0: 2, 1.1: 1}))
+        yield self.fail(name, wait=self.pick({None: 1, 12: 2}))
+        yield Step("agents_recover")
+
+    def shuffled_agents(self) -> list[str]:
+        agents = Scenario(0, (), members=self.members, agents=self.agents).agent_ids
+        return self.random.sample(agents, len(agents))
+
+    def anchor_failure(self, name: Name) -> Iterator[Step]:
+        yield Step("fail", ANCHOR, how=self.pick({"refused": 1, "timeout": 1}), wait=5)
+        yield self.fail(name, wait=self.pick({None: 1, 5: 3}))
+        yield Step("recover", ANCHOR)
+
+    def rolling_restart(self, name: Name) -> Iterator[Step]:
+        failing = self.random.randrange(3)
+        for number, member in enumerate(self.random.sample(["m1", "m2", "m3"], 3)):
+            yield Step("stop", target=member, how="term", wait=self.random.choice([0, 1.1]))
+            if number == failing:
+                yield self.fail(name, wait=0)
+            yield Step("start", wait=self.random.choice([1.1, 3]))
+        yield Step("wait")
+
+    def rollout(self, name: Name) -> Iterator[Step]:
+        """Change the leader while one member still has the old file."""
+        yield Step("hold_back", self.random.randrange(2), wait=0)
+        yield Step("grow", wait=0)
+        old = self.server(name) if self.chance(0.5) else 0
+        yield Step("replace", old, name.fqdn, str(next(self.new_servers)), wait=3)
+        yield Step("wait")
+        if self.chance(0.4):
+            yield Step("transfer", target=self.pick({"": 1, "outdated": 2}), wait=self.pause_s())
+        else:
+            yield Step("stop", target="leader", how=self.pick({"term": 2, "kill": 1}), wait=3)
+            yield Step("start", wait=self.pause_s())
+        yield self.fail(self.random.choice([name, self.names[-1]]))
+        yield Step("roll_out")
 
     def leader(self, name: Name) -> Iterator[Step]:
         if self.chance(0.4):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from urllib.parse import parse_qsl, unquote, urlsplit
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
@@ -15,8 +15,8 @@ from tests.doubles.hosted.api import ZONE, Call, Rejected, Reply
 from tests.doubles.hosted.cloudflare_server import LimitedCloudflare
 from tests.generated.name_servers import ADDRESS_TYPES, RRsets, Zone
 from tests.generated.network import Socket
-from tests.generated.scenario import HOSTS_ZONE
-from tests.generated.world import World
+from tests.generated.scenario import HOSTS_ZONE, Provider
+from tests.generated.world import Faults, World
 
 _ADDRESS_CHANGE = re.compile(rb"192\.0\.2\.\d+\b(?<!255)|2001:db8::\d|hosts\.test|\"deletes\"")
 
@@ -26,8 +26,12 @@ class HostedService:
 
     errors: Mapping[str, Reply]
 
-    def __init__(self, world: World) -> None:
-        self.world = world
+    def __init__(self, world: World, provider: Provider) -> None:
+        self.world, self._provider = world, provider
+
+    @property
+    def faults(self) -> Faults:
+        return self.world.faults[self._provider]
 
     def zone_of(self, call: Call) -> str:
         return ZONE
@@ -38,7 +42,7 @@ class HostedService:
     def respond(self, sock: Socket, buffer: bytearray) -> bytes | None:
         if (call := _take_request(buffer)) is None:
             return None
-        faults, writes = self.world.faults, call.method != "GET"
+        faults, writes = self.faults, call.method != "GET"
         effect = faults.effect(sock.member, self.zone_of(call), writes=writes)
         if faults.glitch and not effect and _ADDRESS_CHANGE.search(call.body):
             effect, faults.glitch = faults.glitch, ""
@@ -77,18 +81,23 @@ class Cloudflare(HostedService):
         "error": cloudflare.error(500, 10001, "Internal server error"),
     }
 
-    def __init__(self, world: World, zone: Zone) -> None:
-        super().__init__(world)
+    def __init__(self, world: World, provider: Provider, zone: Zone) -> None:
+        super().__init__(world, provider)
         servers = [f"ns1.{HOSTS_ZONE}", f"ns2.{HOSTS_ZONE}"]
         listed = {"id": cloudflare.ZONE_ID, "name": ZONE, "name_servers": servers}
         self._api = LimitedCloudflare(zones=[listed], clock=world.now)
         self._zone = zone
-        for (name, rtype), (ttl, values) in zone.rrsets.items():
-            if rtype in ADDRESS_TYPES:
-                self._api.put(name, rtype, ttl, sorted(values))
+        self.follow_edit({}, zone.rrsets)
+
+    def follow_edit(self, old: RRsets, new: RRsets) -> None:
+        """Apply a change that was made to the `Zone` instead of through the API."""
+        for key in sorted(old.keys() | new):
+            if key[1] in ADDRESS_TYPES and old.get(key) != new.get(key):
+                ttl, values = new.get(key, (0, ()))
+                self._api.put(*key, ttl, sorted(values))
 
     def handle(self, call: Call) -> Reply:
-        for value in self.world.faults.refused_values:
+        for value in self.faults.refused_values:
             if f'"{value}"'.encode() in call.body:
                 return cloudflare.error(400, 9003, f"Target {value} is not allowed.")
         reply = self._api.reply_to(call)
@@ -113,9 +122,9 @@ class Route53(HostedService):
         "error": route53.error(500, "InternalFailure", "an internal error occurred"),
     }
 
-    def __init__(self, world: World, zones: Mapping[str, Zone]) -> None:
-        super().__init__(world)
-        self.zones = {f"Z{number}": zone for number, zone in enumerate(zones.values())}
+    def __init__(self, world: World, provider: Provider, zones: Iterable[Zone]) -> None:
+        super().__init__(world, provider)
+        self.zones = {f"Z{number}": zone for number, zone in enumerate(zones)}
         self._recent: deque[float] = deque(maxlen=5)
 
     def zone_of(self, call: Call) -> str:
@@ -144,6 +153,7 @@ class Route53(HostedService):
         zone = self.zones[zone_id]
         return (
             f"<HostedZone><Id>/hostedzone/{zone_id}</Id><Name>{zone.name}.</Name>"
+            f"<Config><PrivateZone>{str(zone.is_private).lower()}</PrivateZone></Config>"
             f"<ResourceRecordSetCount>{len(zone.rrsets)}</ResourceRecordSetCount></HostedZone>"
         )
 
@@ -156,7 +166,7 @@ class Route53(HostedService):
             values = frozenset(value.text for value in change.iterfind(".//{*}Value"))
             key, given = (name.removesuffix("."), rtype), (int(ttl), values)
             old = rrsets.pop(key, None)
-            is_refused = action == "CREATE" and values & self.world.faults.refused_values
+            is_refused = action == "CREATE" and values & self.faults.refused_values
             if is_refused or old != (given if action == "DELETE" else None):
                 return route53.error(400, "InvalidChangeBatch", f"[cannot {action} {name} {rtype}]")
             if action == "CREATE":

@@ -62,13 +62,13 @@ class Activity(trio.abc.Instrument):
 async def measure(simulation: Simulation) -> list[dict[str, float]]:
     trio.socket.set_custom_socket_factory(simulation.network)
     trio.socket.set_custom_hostname_resolver(simulation)
-    activity = Activity()
+    activity, (provider,) = Activity(), simulation.scenario.providers
     async with trio.open_nursery() as simulation.nursery:
         await simulation.follow_world()
         for member in simulation.members:
             await simulation.start(member)
         await trio.sleep(SETTLE_S)
-        assert all(len(simulation.served(name.fqdn)[0]) == 11 for name in NAMES)
+        assert all(len(simulation.served(name.fqdn, provider)[0]) == 11 for name in NAMES)
         trio.lowlevel.add_instrument(activity)
         with mock.patch.object(event_loop, "DeadlineReached", activity.deadline_reached):
             await trio.sleep(MEASURED_S)

@@ -19,8 +19,9 @@ from dnslb.sources.prober import result
 from dnslb.sources.prober.checks.cname import TargetResolver
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
+from tests.generated.network import MEMBER
 from tests.generated.scenario import internal_address, server_at
-from tests.generated.world import Entry, World
+from tests.generated.world import Entry, World, check_result
 
 SLOW_S = 0.3
 _FAILURES = {
@@ -95,6 +96,7 @@ class Checks:
         self, world: World, nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]
     ) -> None:
         self._world, self._nursery, self._wake = world, nursery, wake
+        self._agent = MEMBER.get()
         self._targets = TargetResolver(nursery)
         self._running: list[_Check] = []
 
@@ -116,10 +118,9 @@ class Checks:
     def _connect(self, check: _Check, monitor: Monitor, address: str) -> float:
         """Set the check's result, and return how long it takes."""
         server = server_at(address)
-        state = self._world.servers[server].state
-        check.result = (
-            result.SUCCESS if self._world.passes(monitor.protocol, server) else _FAILURES.get(state)
-        )
+        state = self._world.state_for(self._agent, server)
+        passes = check_result(monitor.protocol, state)
+        check.result = result.SUCCESS if passes else _FAILURES.get(state)
         delay_s = (
             math.inf if check.result is None else SLOW_S * (server in self._world.scenario.slow)
         )

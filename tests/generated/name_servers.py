@@ -28,7 +28,7 @@ import dns.zone
 from dns.rdatatype import RdataType
 
 from tests.generated.network import Socket
-from tests.generated.scenario import FOREIGN, HOSTS_ZONE, Scenario, host_name, record_type
+from tests.generated.scenario import FOREIGN, HOSTS_ZONE, Provider, Scenario, host_name, record_type
 from tests.generated.world import World
 
 RRsets = Mapping[tuple[str, str], tuple[int, frozenset[str]]]
@@ -42,8 +42,10 @@ ADDRESS_TYPES = ("A", "AAAA", "CNAME")
 class Zone:
     """``on_change`` is called with the old and the new records after each change."""
 
-    def __init__(self, name: str, servers: Iterable[str] = ("ns1", "ns2")) -> None:
-        self.name = name
+    def __init__(
+        self, name: str, servers: Iterable[str] = ("ns1", "ns2"), *, is_private: bool = False
+    ) -> None:
+        self.name, self.is_private = name, is_private
         self.on_change: Callable[[RRsets, RRsets], None] = lambda old, new: None
         self.rrsets: RRsets = {
             (name, "SOA"): _soa(1),
@@ -75,12 +77,14 @@ class Zone:
         self.replace(rrsets, increments_serial=False)
 
 
-def initial_zones(scenario: Scenario) -> dict[str, Zone]:
-    """Return the zones as they are before dnslb first starts."""
-    zones = {name: Zone(name) for name in scenario.zones}
+def initial_zones(
+    scenario: Scenario, provider: Provider, servers: Iterable[str] = ("ns1", "ns2")
+) -> dict[str, Zone]:
+    """Return a provider's zones as they are before dnslb first starts."""
+    zones = {name: Zone(name, servers) for name in provider.zones}
     for zone in zones.values():
         zone.rrsets[f"mail.{zone.name}", "A"] = (300, frozenset({FOREIGN}))
-    for name in scenario.names:
+    for name in (one for one in scenario.names if one.zone in zones):
         values = [scenario.value(name, server) for server in name.servers]
         if name.source == "cname":
             values = [f"{values[0]}." if name.existing == "same" else f"{host_name(199)}."]
@@ -109,6 +113,17 @@ def values_at(rrsets: RRsets, name: str) -> set[str]:
     """Return the addresses or the CNAME target at a name."""
     found = (rrsets.get((name, rtype), (0, ()))[1] for rtype in ADDRESS_TYPES)
     return {value.removesuffix(".") for values in found for value in values}
+
+
+def with_values(rrsets: RRsets, name: str, values: Iterable[str]) -> RRsets:
+    """Return the records with other addresses, or another CNAME target, at a name."""
+    ttl = min(ttls_at(rrsets, name), default=60)
+    new = {key: one for key, one in rrsets.items() if key[0] != name}
+    for value in values:
+        key = name, record_type(value)
+        text = f"{value}." if key[1] == "CNAME" else value
+        new[key] = ttl, new.get(key, (0, frozenset()))[1] | {text}
+    return new
 
 
 def ttls_at(rrsets: RRsets, name: str) -> set[int]:
@@ -203,14 +218,14 @@ class NameServer:
 class Primary(NameServer):
     """The server that the provider ``bind`` updates, with the world's faults."""
 
-    def __init__(self, world: World, zones: Mapping[str, Zone]) -> None:
+    def __init__(self, world: World, provider: Provider, zones: Mapping[str, Zone]) -> None:
         super().__init__(lambda name: zones[name].rrsets if name in zones else None)
-        self._world = world
+        self._world, self._provider = world, provider
         self._writable = zones
 
     def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
         writes = dns.opcode.from_flags(int.from_bytes(wire[2:4])) == dns.opcode.UPDATE
-        effect = self._world.faults.effect(sock.member, "", writes=writes)
+        effect = self._world.faults[self._provider].effect(sock.member, "", writes=writes)
         if effect == "down" and is_tcp:
             sock.deliver(b"")
         if effect in ("down", "hang"):
@@ -233,7 +248,7 @@ class Primary(NameServer):
 
     def _update(self, sock: Socket, request: dns.update.UpdateMessage, zone: str) -> str:
         """Apply an update completely or not at all, and return the response code."""
-        faults, old = self._world.faults, self._zones(zone)
+        faults, old = self._world.faults[self._provider], self._zones(zone)
         effect = faults.effect(sock.member, zone, writes=True)
         names = {_text(one.name) for one in request.update}
         if effect == "deny" or not request.had_tsig or names & faults.refused_names:

@@ -33,13 +33,13 @@ from tests.generated.name_servers import (
     write_key_file,
 )
 from tests.generated.oracle import Violation
-from tests.generated.runner import Runner, exchange
-from tests.generated.scenario import BARE_CHECKS, Scenario, internal_address
+from tests.generated.runner import OnWrite, Runner, exchange
+from tests.generated.scenario import BARE_CHECKS, Provider, Scenario, internal_address
 from tests.generated.world import World
 
 _CLONE_NEWUSER, _CLONE_NEWNET = 0x10000000, 0x40000000
 _LOCAL_NETWORKS = ("192.0.2.0/24", "10.0.0.0/24")
-_PROVIDER_FAULTS = ("break", "glitch", "refuse", "freeze", "cut")
+_SIMULATED_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit", "agent_fault")
 _REPLACEMENTS = {"timeout": "refused", "unroutable": "error", "isolate": "kill", "cordon": "drain"}
 START_S_MAX = 120
 
@@ -79,7 +79,7 @@ def restricted(scenario: Scenario) -> Scenario:
     steps = tuple(
         replace(step, how=_REPLACEMENTS.get(step.how, step.how))
         for step in scenario.steps
-        if step.action not in _PROVIDER_FAULTS
+        if step.action not in _SIMULATED_STEPS
     )
     return Scenario(scenario.seed, names, steps, members=scenario.members, guard=scenario.guard)
 
@@ -92,8 +92,9 @@ class Processes:
     def __init__(self, world: World, directory: Path, nursery: trio.Nursery) -> None:
         self.world, self.directory, self.nursery = world, directory, nursery
         self.members = world.scenario.member_ids
-        self.on_write: Callable[[str, set[str], set[str]], None] = lambda *_: None
-        self._zones = initial_zones(world.scenario)
+        self.on_write: OnWrite = lambda *_: None
+        (self._provider,) = world.scenario.providers
+        self._zones = initial_zones(world.scenario, self._provider)
         self._zone_of = {name.fqdn: self._zones[name.zone] for name in world.scenario.names}
         self._processes: dict[str, trio.Process] = {}
         self._web_servers: dict[int, trio.CancelScope] = {}
@@ -145,14 +146,14 @@ class Processes:
             await self._read_zones()
 
     def _on_change(self, old: RRsets, new: RRsets) -> None:
-        for change in changed_values(old, new):
-            self.on_write(*change)
+        for fqdn, before, after in changed_values(old, new):
+            self.on_write(fqdn, self._provider, before, after)
 
-    def served(self, fqdn: str) -> tuple[set[str], set[str]]:
+    def served(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
         values = values_at(self._zone_of[fqdn].rrsets, fqdn)
         return values, values
 
-    def ttls(self, fqdn: str) -> set[int]:
+    def ttls(self, fqdn: str, provider: Provider) -> set[int]:
         return ttls_at(self._zone_of[fqdn].rrsets, fqdn)
 
     # -------------------------------------------------------------------------------- web servers
@@ -166,7 +167,8 @@ class Processes:
         for server in wanted - self._web_servers.keys():
             self._web_servers[server] = await self.nursery.start(self._serve_web, server)
         bind = {"bind-server": "127.0.0.1", "bind-key-file": str(self.directory / "key")}
-        config_files.write_all(self.world, self.directory, bind | {"verify-servers": "127.0.0.1"})
+        bind["verify-servers"] = "127.0.0.1"
+        config_files.write_all(self.world, self.directory, {self._provider: bind})
 
     async def _serve_web(self, server: int, task_status: Any) -> None:
         async def respond(stream: trio.SocketStream) -> None:

@@ -8,12 +8,25 @@ from typing import Any, Protocol
 
 import trio
 
-from tests.generated.oracle import Alert, Oracle, Violation
-from tests.generated.scenario import HOSTED, Step
-from tests.generated.world import Faults, World
+from tests.generated.alert_oracle import Alert, AlertOracle
+from tests.generated.obstacles import Obstacle
+from tests.generated.oracle import Oracle, Violation, listed
+from tests.generated.scenario import FOREIGN, HOSTED, Provider, Step
+from tests.generated.world import Copy, Faults, World
 
 SETTLE_S_MAX = 400
 ALERTS_EVERY_S = 5
+OnWrite = Callable[[str, Provider, set[str], set[str]], None]
+"""Receives a name that dnslb has changed, its provider, and its old and new values."""
+
+
+class Judge(Protocol):
+    """An oracle for the records. Both methods may raise `Violation`."""
+
+    def on_write(self, copy: Copy, before: set[str], after: set[str]) -> None: ...
+
+    def judge(self) -> None:
+        """Look at the current records; this is called every second, and after each step."""
 
 
 class Installation(Protocol):
@@ -22,11 +35,14 @@ class Installation(Protocol):
     members: list[str]
     patience_s: float
     """How much longer than documented everything may take, because the machine may be busy."""
-    on_write: Callable[[str, set[str], set[str]], None]
+    on_write: OnWrite
 
-    def served(self, fqdn: str) -> tuple[set[str], set[str]]: ...
+    def served(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]: ...
 
-    def ttls(self, fqdn: str) -> set[int]: ...
+    def ttls(self, fqdn: str, provider: Provider) -> set[int]: ...
+
+    def edit(self, fqdn: str, provider: Provider, values: set[str]) -> None:
+        """Replace a name's records as another tool would; only the step ``edit`` needs this."""
 
     async def follow_world(self) -> None:
         """Make the files, servers and faults match the world."""
@@ -59,6 +75,8 @@ class Runner:
         self.installation = installation
         self.log = log
         self.oracle = Oracle(world, installation.served, installation.patience_s)
+        self.alert_oracle = AlertOracle(self.oracle)
+        self.judges: list[Judge] = [self.oracle]
         self.running: list[str] = []
         self._alerts_due = 0.0
         self._term = 0
@@ -68,11 +86,17 @@ class Runner:
         self._violation: Violation | None = None
         installation.on_write = self._on_write
 
-    def _on_write(self, fqdn: str, before: set[str], after: set[str]) -> None:
-        self.log(f"DNS: {fqdn} {sorted(before)} -> {sorted(after)}")
+    def _on_write(self, fqdn: str, provider: Provider, before: set[str], after: set[str]) -> None:
+        copy = self.world.copies.get((fqdn, provider))
+        change = f"{copy.key if copy else fqdn} {listed(before)} -> {listed(after)}"
+        self.log(f"DNS: {change}")
         # The caller is a double, in one of dnslb's tasks, which must not see the exception.
         try:
-            self.oracle.on_write(fqdn, before, after)
+            if copy is None:
+                where = f" at {provider.name}" if provider.name else ""
+                raise Violation("foreign", f"{change}, which is not a load balancer{where}")
+            for judge in self.judges:
+                judge.on_write(copy, before, after)
         except Violation as violation:
             self._violation = self._violation or violation
 
@@ -82,7 +106,8 @@ class Runner:
         for step in self.world.scenario.steps:
             await self._perform(step)
         await self._perform(Step("start", wait=0))
-        await self._perform(Step("repair", wait=0))
+        for action in ("repair", "agents_recover", "roll_out"):
+            await self._perform(Step(action, wait=0))
         for server in list(self.world.servers):
             await self._perform(Step("recover", server, wait=0))
         await self._perform(Step("clear_all"))
@@ -100,12 +125,12 @@ class Runner:
                     raise Violation(
                         "false-alarm", f"{self._critical[0]['sentence']} (still firing)"
                     )
-                for fqdn, balancer in self.world.balancers.items():
-                    self.oracle.judge_ttl(balancer, self.installation.ttls(fqdn))
+                for key, copy in self.world.copies.items():
+                    self.oracle.judge_ttl(copy, self.installation.ttls(*key))
             except Violation:
                 if self.world.now() > deadline:
                     raise
-                if self._critical and all(map(self.oracle.awaits_read, self._critical)):
+                if self._critical and all(map(self.alert_oracle.awaits_read, self._critical)):
                     await self._command("sync")
                 await self._perform(Step("approve", wait=3))
             else:
@@ -114,37 +139,51 @@ class Runner:
     async def _perform(self, step: Step) -> None:
         self.log(f"STEP {step}")
         await getattr(self, f"_{step.action}")(step)
+        self.world.update_views()
         await self.installation.follow_world()
-        self.oracle.judge()
+        self._judge_records()
         until = self.world.now() + (SETTLE_S_MAX if step.wait is None else step.wait)
         while (left_s := until - self.world.now()) > 0.001:
-            if step.wait is None and self.oracle.is_settled and step.action == "approve":
+            if step.wait is None and self._is_settled and step.action == "approve":
                 return
             await trio.sleep(min(left_s, 1))
             await self._judge()
-            if step.wait is None and self.oracle.is_settled:
+            if step.wait is None and self._is_settled:
                 return
+
+    @property
+    def _is_settled(self) -> bool:
+        return self.oracle.is_settled and self.alert_oracle.is_settled
+
+    def _judge_records(self) -> None:
+        for judge in self.judges:
+            judge.judge()
+        self.alert_oracle.update()
 
     async def _judge(self) -> None:
         if self._violation is not None:
             raise self._violation
-        now, oracle = self.world.now(), self.oracle
-        oracle.judge()
-        is_calm = now > oracle.trouble_until
-        is_due = now >= self._alerts_due or (is_calm and now < self._watch_closely_until)
-        if self.running and (
-            oracle.expects_alert or (is_due and (is_calm or not self._alerts_due))
-        ):
-            self._alerts_due = now + ALERTS_EVERY_S
-            statuses = await self._statuses()
-            term = max(status["term"] or 0 for status in statuses)
-            if term != self._term and self._may_hand_over:
-                oracle.handed_over = now
-                oracle.judge()
-            self._term = term
-            alerts = [one for status in statuses for one in status["attention"]]
-            self._critical = [one for one in alerts if one["severity"] == "critical"]
-            oracle.judge_alerts(alerts)
+        self._judge_records()
+        now, is_suspect = self.world.now(), self.oracle.late or self.alert_oracle.overdue
+        is_due = now >= self._alerts_due or now < self._watch_closely_until
+        if not (self.running and (is_due or is_suspect)):
+            return
+        self._alerts_due = now + ALERTS_EVERY_S
+        statuses = await self._statuses()
+        term = max(status["term"] or 0 for status in statuses)
+        if term != self._term and self._may_hand_over:
+            self.oracle.on_handover()
+            self._judge_records()
+        self._term = term
+        if self.oracle.late:
+            for _, copy, withdrawn in await self._held_changes():
+                self.oracle.on_held(copy, withdrawn)
+            self._judge_records()
+        if self.oracle.late:
+            raise self.oracle.late[0]
+        alerts = [one for status in statuses for one in status["attention"]]
+        self._critical = [one for one in alerts if one["severity"] == "critical"]
+        self.alert_oracle.judge(alerts)
 
     async def _statuses(self) -> list[Any]:
         return [(await self.installation.request(one, "status"))[1] for one in self.running]
@@ -158,7 +197,7 @@ class Runner:
 
     async def _wait_until_ready(self) -> bool:
         """Wait as an operator would before a command; return False if dnslb is not running."""
-        while self.oracle.is_running and self.world.now() < self.oracle.ready_from + 2:
+        while self.oracle.is_running and self.world.now() < self.oracle.expected.ready_from + 2:
             await trio.sleep(1)
             await self._judge()
         return self.oracle.is_running
@@ -173,7 +212,7 @@ class Runner:
 
     async def _reload(self) -> None:
         await self.installation.follow_world()
-        for member in self.running:
+        for member in (one for one in self.running if one != self.world.outdated_member):
             status, reply = await self.installation.request(member, "reload", {})
             if status != 200:
                 raise Violation("command", f"the reload returned {status}: {reply}")
@@ -193,7 +232,12 @@ class Runner:
         for name in self.world.scenario.names:
             if name.fqdn not in self.world.balancers:
                 self.world.add(name)
+                self._note_file_change(name.fqdn)
         await self._reload()
+
+    def _note_file_change(self, fqdn: str) -> None:
+        if self.world.outdated_member:
+            self.world.outdated_names.add(fqdn)
 
     async def _replace(self, step: Step) -> None:
         """Remove ``step.server`` (if not 0) from a name, and add ``step.how``, if given."""
@@ -211,7 +255,43 @@ class Runner:
         if adds:
             self.world.set_listed(balancer, new, 0)
         if balancer.name.source in ("static", "table", "cname"):
+            self._note_file_change(step.target)
             await self._reload()
+
+    async def _hold_back(self, step: Step) -> None:
+        """Leave a follower's file unchanged until the step ``roll_out``."""
+        if len(self.running) > 2 and not self.world.outdated_member:
+            await self._wait_until_ready()
+            leader = await self._leader()
+            followers = [member for member in self.running if member != leader]
+            self.world.outdated_member = followers[step.server % 2] if leader else ""
+
+    async def _roll_out(self, step: Step) -> None:
+        if self.world.outdated_member:
+            self.world.outdated_member, self.world.outdated_names = "", set()
+            self.oracle.is_leader_outdated = False
+            self.oracle.expected.on_agents_reconnect()
+            await self._reload()
+
+    # ----------------------------------------------------------------------------------- agents
+
+    async def _agent_fault(self, step: Step) -> None:
+        """Stop a standalone agent, or cut any agent off from one server or from all of them."""
+        if step.target not in self.world.scenario.agent_ids:
+            return
+        if step.how == "blind":
+            self.world.blind_spots.add((step.target, step.server))
+        elif step.how == "offline":
+            self.world.offline_agents.add(step.target)
+        elif step.target not in self.installation.members:
+            self.world.stopped_agents.add(step.target)
+
+    async def _agents_recover(self, step: Step) -> None:
+        world = self.world
+        world.blind_spots, world.offline_agents = set(), set()
+        if stopped := world.stopped_agents.difference(self.installation.members):
+            world.stopped_agents -= stopped
+            self.oracle.expected.on_agents_reconnect()
 
     # -------------------------------------------------------------------------------- overrides
 
@@ -251,15 +331,23 @@ class Runner:
     async def _approve(self, step: Step) -> None:
         if not self.running:
             return
-        _, changes = await self.installation.request(self.running[-1], "changes")
-        held = [change for change in changes if change["state"] == "held"]
-        ids = list(dict.fromkeys(change["id"] for change in held))
+        held = await self._held_changes()
+        ids = list(dict.fromkeys(id_ for id_, _, _ in held))
         for first in range(0, len(ids), 100):
             if await self._command("approve", *ids[first : first + 100]):
-                for change in (one for one in held if one["id"] in ids[first : first + 100]):
-                    self.oracle.on_approved(
-                        change["name"], {*change["before"]} - {*change["after"]}
-                    )
+                for id_, copy, withdrawn in held:
+                    if id_ in ids[first : first + 100]:
+                        self.oracle.on_approved(copy, withdrawn)
+
+    async def _held_changes(self) -> list[tuple[str, Copy, set[str]]]:
+        """Return the ID, the name and the withdrawn addresses of each held change."""
+        _, changes = await self.installation.request(self.running[-1], "changes")
+        copies = {copy.key: copy for copy in self.world.copies.values()}
+        return [
+            (one["id"], copies[one["name"]], {*one["before"]} - {*one["after"]})
+            for one in changes
+            if one["state"] == "held"
+        ]
 
     # ---------------------------------------------------------------------------------- members
 
@@ -269,6 +357,8 @@ class Runner:
             if member not in self.running:
                 await self.installation.start(member)
                 self.running.append(member)
+                self.world.stopped_agents.discard(member)
+                self.oracle.expected.on_agents_reconnect()
         if not was_running:
             self.oracle.on_start()
         self._watch_closely_until = self.world.now() + 8
@@ -282,57 +372,102 @@ class Runner:
         if leader is None or len(self.running) < len(self.installation.members):
             return
         followers = [member for member in self.running if member != leader]
-        member = followers[0] if followers and step.target == "follower" else leader
+        member = step.target if step.target in self.running else leader
+        if followers and step.target == "follower":
+            member = followers[0]
         self.running.remove(member)
+        self.oracle.expected.on_agents_reconnect()
         if not is_cluster:
             self.oracle.on_stop()
         else:
-            self.oracle.on_leader_change()
+            self.world.stopped_agents.add(member)
+            if member == leader:
+                self.oracle.on_leader_change()
             if step.how != "term":
-                self.oracle.on_trouble()
-                self.oracle.needs_handover = bool(self.world.faults.cut)
+                self.oracle.obstacles.note_for_all(Obstacle.NO_LEADER)
+                self.oracle.needs_handover = {k for k, v in self.world.faults.items() if v.cut}
+                # An election may choose the outdated member, which then hands over.
+                self._may_hand_over |= bool(self.world.outdated_member)
         await self.installation.stop(member, step.how)
         self._watch_closely_until = self.world.now() + 8
 
     async def _transfer(self, step: Step) -> None:
+        """Transfer leadership: to the outdated member if that is the target, or else to any."""
         is_ready = step.how == "at-once" or await self._wait_until_ready()
         if len(self.running) > 1 and is_ready:
             self.oracle.on_leader_change()
-            body = {"command": "leadership_transfer", "arguments": []}
+            outdated = self.world.outdated_member
+            arguments = [outdated] if step.target == "outdated" and outdated in self.running else []
+            body = {"command": "leadership_transfer", "arguments": arguments}
             status, reply = await self.installation.request(self.running[0], "raft", body)
             self.log(f"transfer: {status} {reply}")
+            self.oracle.is_leader_outdated = bool(arguments) and status == 200
             self._watch_closely_until = self.world.now() + 8
 
-    # ----------------------------------------------------------------------------- the provider
+    # ---------------------------------------------------------------------------- the providers
+
+    def _provider(self, step: Step) -> Provider:
+        providers = self.world.scenario.providers
+        return providers[step.provider % len(providers)]
+
+    def _faults(self, step: Step) -> Faults:
+        return self.world.faults[self._provider(step)]
 
     async def _break(self, step: Step) -> None:
+        how = "reload" if self._provider(step).kind == "file" else step.how
         # A server that is down or hangs does so for all of its zones.
-        zone = "" if step.how in ("down", "hang") else step.target
-        self.world.faults.outage, self.world.faults.outage_zone = step.how, zone
+        zone = "" if how in ("down", "hang") else step.target
+        self._faults(step).outage, self._faults(step).outage_zone = how, zone
         self._may_hand_over = True
 
     async def _glitch(self, step: Step) -> None:
-        if self.world.scenario.provider != "file":
-            self.world.faults.glitch = step.how
+        if self._provider(step).kind != "file":
+            self._faults(step).glitch = step.how
 
     async def _refuse(self, step: Step) -> None:
-        if self.world.scenario.provider in HOSTED:
-            self.world.faults.refused_values.add(self.world.scenario.address(step.server))
-        elif self.world.scenario.provider == "bind":
-            self.world.faults.refused_names.add(step.target)
+        """Have the provider refuse an address or a name. A script can do either."""
+        kind = self._provider(step).kind
+        if kind == "bind" or (kind == "exec" and step.how == "name"):
+            self._faults(step).refused_names.add(step.target)
+        elif kind in (*HOSTED, "exec"):
+            self._faults(step).refused_values.add(self.world.scenario.address(step.server))
 
     async def _freeze(self, step: Step) -> None:
-        self.world.faults.frozen_zone = step.target
+        self._faults(step).frozen_zone = step.target
 
     async def _cut(self, step: Step) -> None:
-        """Cut the leader off from the provider."""
-        if self.world.scenario.provider == "file" or len(self.running) < 3:
+        """Cut the leader off from a provider."""
+        if self._provider(step).kind == "file" or len(self.running) < 3:
             return
         await self._wait_until_ready()
         if (leader := await self._leader()) is not None:
-            self.world.faults.cut, self.world.faults.cut_member = step.how, leader
-            self.oracle.needs_handover = self._may_hand_over = True
+            self._faults(step).cut, self._faults(step).cut_member = step.how, leader
+            self.oracle.needs_handover.add(self._provider(step))
+            self._may_hand_over = True
 
     async def _repair(self, step: Step) -> None:
-        self.oracle.judge()
-        self.world.faults = Faults()
+        self._judge_records()
+        self.world.faults.clear()
+
+    async def _edit(self, step: Step) -> None:
+        """Edit a managed record: add a server's address or a foreign one, or remove one or all."""
+        copy = self.world.copies.get((step.target, self._provider(step)))
+        entry = copy and copy.balancer.entries.get(step.server)
+        if entry is None or not self.running or self.oracle.history(copy).ownership != "managed":
+            return
+        before = self.oracle.served(copy)[0]
+        after = {
+            "restore": before | {entry.value},
+            "foreign": before | {FOREIGN},
+            "remove": before - {entry.value},
+            "delete": set(),
+        }[step.how]
+        if copy.name.source == "cname" and len(after) > 1:
+            after = {entry.value}
+        self.log(f"EDIT: {copy.key} {listed(before)} -> {listed(after)}")
+        self.installation.edit(step.target, copy.provider, after)
+        self.oracle.on_edit(copy, before, after)
+
+    async def _sync(self, step: Step) -> None:
+        if await self._wait_until_ready() and await self._command("sync"):
+            self.oracle.on_sync()

@@ -7,18 +7,28 @@ from __future__ import annotations
 
 import ast
 from dataclasses import dataclass, fields
-from typing import Any
+from functools import cached_property
+from typing import Any, NamedTuple
 
 HOSTS_ZONE = "hosts.test"
 """The zone of the host names that endpoints, SRV records and NS records refer to."""
 FALLBACK = "203.0.113.99"
 FOREIGN = "203.0.113.7"
 """An address that no load balancer lists."""
+ANCHOR = 250
+"""The number of the server that is the anchor."""
 BARE_CHECKS = ("bare", "bare-path", "bare-options")
 HTTP_CHECKS = (*BARE_CHECKS, "http", "https")
 WITH_SITES = ("static", "table", "cname", "file", "nodes")
 """The sources that can give each endpoint a site."""
 HOSTED = ("cloudflare", "route53")
+
+
+class Provider(NamedTuple):
+    name: str
+    """The name of its table; "" if it is the only provider."""
+    kind: str
+    zones: tuple[str, ...]
 
 
 class _Terse:
@@ -69,10 +79,12 @@ class Step(_Terse):
     action: str
     server: int = 0
     target: str = ""
-    """The name, zone or member that the action applies to."""
+    """The name, zone, member or agent that the action applies to."""
     how: str = ""
     wait: float | None = None
     """The seconds until the next step; None waits until the oracle has nothing left to wait for."""
+    provider: int = 0
+    """The index of the provider that a fault or an edit applies to."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -95,9 +107,25 @@ class Scenario(_Terse):
     transfers: bool = True
     """Whether BIND allows zone transfers."""
     leftover: str = ""
-    """At Route 53: stale-id (of a deleted zone) or subzone (an undelegated eu.example.org)."""
+    """What else the first provider has, if it is Route 53.
+
+    stale-id: the configured ID of a deleted zone. subzone: an undelegated eu.example.org.
+    private-subzone, private-namesake: a private eu.example.org or example.org, in which the
+    existing names have internal addresses.
+    """
     sites: int = 0
     """The number of sites, to which the servers belong in turn."""
+    second: str = ""
+    """The type of a second provider."""
+    shared: bool = False
+    """Whether both providers have all zones. Otherwise they take turns, if there are several."""
+    verifies: bool = True
+    """Whether dnslb can query the name servers. If not, the zones at Route 53 are private."""
+    call_s: float = 0.05
+    """How long each run of the provider exec's command takes."""
+    agents: int = 0
+    """The number of standalone agents. The members are agents too."""
+    anchors: bool = False
 
     @property
     def zones(self) -> list[str]:
@@ -106,6 +134,22 @@ class Scenario(_Terse):
     @property
     def member_ids(self) -> list[str]:
         return [f"m{number + 1}" for number in range(self.members)]
+
+    @cached_property
+    def agent_ids(self) -> list[str]:
+        """The names of all agents, the members first."""
+        return [*self.member_ids, *(f"a{number + 1}" for number in range(self.agents))]
+
+    @cached_property
+    def providers(self) -> tuple[Provider, ...]:
+        zones = tuple(self.zones)
+        if not self.second:
+            return (Provider("", self.provider, zones),)
+        first, second = (zones,) * 2 if self.shared or not zones[1:] else (zones[::2], zones[1::2])
+        return Provider("one", self.provider, first), Provider("two", self.second, second)
+
+    def is_verified(self, provider: Provider) -> bool:
+        return self.verifies or provider.kind == "file"
 
     def address(self, server: int) -> str:
         return f"2001:db8::{server}" if server in self.ipv6 else f"192.0.2.{server}"

@@ -28,31 +28,20 @@ from dnslb.daemon.reload import Reloader
 from dnslb.net.clock import FakeClock
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.system.sdnotify import SystemdNotifier
-from dnslb.net.system.subprocesses import SubprocessResult
+from dnslb.net.system.subprocesses import CapturedOutput, SubprocessResult
 from dnslb.sources.prober.prober import Prober
-from tests.doubles.hosted.api import SECRET
-from tests.generated import config_files, hosted, io_doubles
-from tests.generated.name_servers import (
-    NameServer,
-    Primary,
-    RRsets,
-    Zone,
-    changed_values,
-    initial_zones,
-    ttls_at,
-    values_at,
-    write_key_file,
-)
+from tests.generated import config_files, io_doubles
+from tests.generated.agents import StandaloneAgents
+from tests.generated.name_servers import NameServer, RRsets, Zone, values_at
 from tests.generated.network import MEMBER, Network, Service
 from tests.generated.oracle import Violation
-from tests.generated.runner import Runner, exchange
-from tests.generated.scenario import HOSTS_ZONE, Scenario, host_name, record_type
+from tests.generated.providers import NAME_SERVERS, SimulatedProvider
+from tests.generated.runner import OnWrite, Runner, exchange
+from tests.generated.scenario import HOSTS_ZONE, Provider, Scenario, host_name, record_type
 from tests.generated.world import World
 
 WALL_AT_START = 1_780_000_000.0
-RESOLVER, API = "10.53.0.100", ("127.0.0.1", 8053)
-NAME_SERVERS = {"ns1": "10.53.0.1", "ns2": "10.53.0.2", "ns3": "10.53.0.3"}
-SUBZONE = "eu.example.org"
+RESOLVER = "10.53.0.100"
 Log = Callable[[str], None]
 
 
@@ -71,50 +60,39 @@ class Simulation(trio.abc.HostnameResolver):
     def __init__(self, world: World, directory: Path) -> None:
         self.world, self.scenario, self.directory = world, world.scenario, directory
         self.members = self.scenario.member_ids
-        self.on_write: Callable[[str, set[str], set[str]], None] = lambda *_: None
+        self.on_write: OnWrite = lambda *_: None
         self.nursery: trio.Nursery
         self.network = Network()
         self.kubernetes = io_doubles.KubernetesApi(world)
-        self._zones = initial_zones(self.scenario)
-        self._zone_of = {name.fqdn: self._zones[name.zone] for name in self.scenario.names}
         self._hosts = Zone(HOSTS_ZONE)
-        self._frozen: dict[str, RRsets] = {}
         self._processes: dict[str, _Process] = {}
-        for zone in self._zones.values():
-            zone.on_change = self._on_change
-        self._serve_dns()
-        self._provider_settings = self._serve_provider()
+        self._agents = StandaloneAgents(world, directory, WALL_AT_START)
+        self._providers = {
+            one: SimulatedProvider(world, one, self.network, directory, self._report_write)
+            for one in self.scenario.providers
+        }
+        resolver = NameServer(self._resolvable_records, is_resolver=True)
+        self.network.services[RESOLVER, 53] = Service(resolver.respond)
 
     # ---------------------------------------------------------------------------------------- DNS
 
-    def _on_change(self, old: RRsets, new: RRsets) -> None:
-        for change in changed_values(old, new):
-            self.on_write(*change)
+    def _report_write(self, *write: Any) -> None:
+        self.on_write(*write)
 
-    def served(self, fqdn: str) -> tuple[set[str], set[str]]:
-        zone = self._zone_of[fqdn]
-        values = values_at(zone.rrsets, fqdn)
-        return values, values_at(
-            self._frozen[zone.name], fqdn
-        ) if zone.name in self._frozen else values
+    def served(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
+        return self._providers[provider].served(fqdn)
 
-    def ttls(self, fqdn: str) -> set[int]:
-        return ttls_at(self._zone_of[fqdn].rrsets, fqdn)
+    def ttls(self, fqdn: str, provider: Provider) -> set[int]:
+        return self._providers[provider].ttls(fqdn)
 
-    def _records(self, zone: str) -> RRsets | None:
-        found = self._hosts if zone == HOSTS_ZONE else self._zones.get(zone)
-        return found and found.rrsets
+    def edit(self, fqdn: str, provider: Provider, values: set[str]) -> None:
+        self._providers[provider].edit(fqdn, values)
 
-    def _serve_dns(self) -> None:
-        servers = {
-            RESOLVER: NameServer(self._records, is_resolver=True),
-            NAME_SERVERS["ns1"]: NameServer(self._records),
-            NAME_SERVERS["ns2"]: NameServer(
-                lambda one: self._frozen.get(one) or self._records(one)
-            ),
-        }
-        for address, server in servers.items():
-            self.network.services[address, 53] = Service(server.respond)
+    def _resolvable_records(self, zone: str) -> RRsets | None:
+        if zone == HOSTS_ZONE:
+            return self._hosts.rrsets
+        found = (one.public_records(zone) for one in self._providers.values())
+        return next(filter(None, found), None)
 
     async def getaddrinfo(self, host: bytes, port: Any, family=0, kind=0, proto=0, flags=0) -> list:
         await trio.lowlevel.checkpoint()
@@ -145,64 +123,30 @@ class Simulation(trio.abc.HostnameResolver):
             rrsets[name, rtype] = (5, rrsets.get((name, rtype), (0, frozenset()))[1] | {value})
         return rrsets
 
-    # ------------------------------------------------------------------------------ the provider
+    # ------------------------------------------------------------------- the providers' commands
 
-    def _serve_provider(self) -> dict[str, object]:
-        """Start the provider's double, and return the settings that select it."""
-        services, provider = self.network.services, self.scenario.provider
+    async def run_reload_command(
+        self, arguments: Sequence[str], *_: object, **__: object
+    ) -> SubprocessResult:
+        _, index, zone = arguments
+        return await self._providers[self.scenario.providers[int(index)]].reload(zone)
 
-        def refuses(member: str) -> bool:
-            return self.world.faults.effect(member, "", writes=False) == "down"
-
-        if provider == "file":
-            (self.directory / "zones").mkdir()
-            for zone in self._zones.values():
-                (self.directory / "zones" / f"{zone.name}.zone").write_text(zone.to_text())
-            return {
-                "file-dir": str(self.directory / "zones"),
-                "file-reload-command": "/bin/true {zone} {file}",
-                "verify-servers": [NAME_SERVERS["ns1"], NAME_SERVERS["ns2"]],
-                "file-shared": len(self.members) > 1,
-            }
-        if provider == "bind":
-            primary, key = Primary(self.world, self._zones), self.directory / "key"
-            services[NAME_SERVERS["ns1"], 53] = Service(primary.respond, 0.005, refuses)
-            write_key_file(key)
-            return {"bind-server": NAME_SERVERS["ns1"], "bind-key-file": str(key)}
-        url = f"http://{API[0]}:{API[1]}"
-        if provider == "cloudflare":
-            api = hosted.Cloudflare(self.world, self._zones["example.org"])
-            services[API] = Service(api.respond, 0.15, refuses)
-            return {"cloudflare-url": f"{url}/client/v4", "cloudflare-token": SECRET}
-        zones, settings = dict(self._zones), {"route53-url": url}
-        if self.scenario.leftover == "subzone":
-            zones[SUBZONE] = subzone = Zone(SUBZONE, ["ns3"])
-            server = NameServer(lambda name: subzone.rrsets if name == SUBZONE else None)
-            services[NAME_SERVERS["ns3"], 53] = Service(server.respond)
-        api = hosted.Route53(self.world, zones)
-        services[API] = Service(api.respond, 0.15, refuses)
-        if self.scenario.leftover == "stale-id":
-            ids = {zone.name: zone_id for zone_id, zone in api.zones.items()}
-            settings["route53-zones"] = {"example.net": "ZDELETED", **ids}
-        return settings
-
-    async def run_reload_command(self, arguments: Sequence[str], *_: object, **__: object) -> Any:
-        await trio.sleep(0.02)
-        _, zone, path = arguments
-        if self.world.faults.effect("", zone, writes=True):
-            return SubprocessResult(1, "rndc: connect failed")
-        # trio.Path would read in a real thread, so an older file could be loaded after a newer one.
-        self._zones[zone].load(await io_doubles.run_without_thread(Path(path).read_text))
-        return SubprocessResult(0, "")
+    async def run_dns_command(
+        self, arguments: Sequence[str], limit_s: float, *_: object, **__: object
+    ) -> CapturedOutput:
+        _, index, *call = arguments
+        return await self._providers[self.scenario.providers[int(index)]].script.run(call, limit_s)
 
     # ------------------------------------------------------------------------------------ members
 
     async def follow_world(self) -> None:
-        zone = self._zones.get(self.world.faults.frozen_zone)
-        self._frozen = {zone.name: self._frozen.get(zone.name, zone.rrsets)} if zone else {}
+        for provider in self._providers.values():
+            provider.follow_world()
         self._hosts.replace(self._host_records())
         self.kubernetes.follow_world()
-        config_files.write_all(self.world, self.directory, self._provider_settings)
+        self._agents.follow_world(self.nursery)
+        settings = {provider: one.settings for provider, one in self._providers.items()}
+        config_files.write_all(self.world, self.directory, settings)
 
     def instance(self, member: str) -> Instance:
         return self._processes[member].instance
@@ -285,6 +229,7 @@ def replaced_edges(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[No
         ),
         "dnslb.net.clock.StallDetector.run": staticmethod(trio.sleep_forever),
         "dnslb.daemon.listeners.open_tcp": simulation.open_tcp,
+        "dnslb.sources.receiver.receiver.open_tcp": simulation.open_tcp,
         "dnslb.daemon.listeners.open_unix": simulation.open_unix,
         "dnslb.daemon.endpoints.kubernetes_discovery.watch.ApiSession": lambda _: (
             simulation.kubernetes
@@ -292,6 +237,7 @@ def replaced_edges(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[No
         "dnslb.net.dns.resolver.read_resolv_conf": lambda: ResolvConf(servers=(RESOLVER,)),
         "dnslb.net.dns.resolver.read_hosts": lambda name: (),
         "dnslb.net.local_address.socket": mock.Mock(socket=mock.Mock(side_effect=OSError)),
+        "dnslb.providers.exec.command.capture_command": simulation.run_dns_command,
         "dnslb.providers.zonefile.reload.run_command": simulation.run_reload_command,
         "dnslb.providers.zonefile.checkzone._find_program": lambda program: None,
         "dnslb.sources.prober.prober.Prober": partial(

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -15,11 +16,13 @@ from pathlib import Path
 import pytest
 
 from tests.generated.generator import generate
+from tests.generated.obstacles import Obstacle
 from tests.generated.scenario import parse
 
 HERE = Path(__file__).parent
 DEFAULT_SEEDS, LONG_SEEDS = range(1, 41), range(41, 121)
 SEEDS_PER_TEST = 20
+ORACLE = ("oracle", "alert_oracle", "expectations", "obstacles", "write_times")
 
 
 def parts(seeds: range) -> list[str]:
@@ -68,7 +71,17 @@ def test_printed_scenario_parses_to_the_same_scenario():
         assert parse(repr(scenario)) == scenario
 
 
-@pytest.mark.parametrize("module", ["scenario", "generator", "world", "oracle", "runner"])
+def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
+    safety = (HERE.parent.parent / "docs/internals/safety.md").read_text()
+    table = safety.partition("| obstacle |")[2].partition("\n\n")[0]
+    rows = [line.split("|")[1].strip() for line in table.splitlines()[1:]]
+    sources = "".join((HERE / f"{module}.py").read_text() for module in ORACLE)
+    cited = [*re.findall(r'Row: "(.+?)"', sources), *(obstacle.row for obstacle in Obstacle)]
+    assert len(cited) > len(Obstacle)
+    assert not [text for text in cited if not any(row.startswith(text) for row in rows)]
+
+
+@pytest.mark.parametrize("module", ["scenario", "generator", "world", "runner", *ORACLE])
 def test_oracle_and_generator_share_no_code_with_the_product(module: str):
     nodes = list(ast.walk(ast.parse((HERE / f"{module}.py").read_text())))
     imported = [node.module for node in nodes if isinstance(node, ast.ImportFrom)]

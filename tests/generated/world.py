@@ -10,18 +10,28 @@ import math
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cache
 
-from tests.generated.scenario import BARE_CHECKS, HTTP_CHECKS, Name, Scenario
+from tests.generated.scenario import ANCHOR, BARE_CHECKS, HTTP_CHECKS, Name, Provider, Scenario
 
-LONG_AGO = -math.inf
+LONG_AGO, NEVER = -math.inf, math.inf
 
 
 @dataclass
 class Server:
     state: str = "up"
     """up, refused, timeout, error (HTTP 503) or unroutable (checks are inconclusive)."""
+    views: tuple[str, ...] = ()
+    """The state that each agent sees, or "" if it has no vote; empty if all see ``state``."""
     since: float = LONG_AGO
+    """When the state or the majority's result last changed."""
     failures: int = 0
+    down_until: float = LONG_AGO
+    """When a majority may last have voted it down."""
+
+    @property
+    def times_out(self) -> bool:
+        return self.state == "timeout" or "timeout" in self.views
 
 
 @dataclass
@@ -56,9 +66,23 @@ class Balancer:
         return self.name.check in BARE_CHECKS
 
 
+@dataclass(eq=False)
+class Copy:
+    """A load balancer's records at one provider."""
+
+    balancer: Balancer
+    provider: Provider
+    key: str
+    """Its name in dnslb's status."""
+
+    @property
+    def name(self) -> Name:
+        return self.balancer.name
+
+
 @dataclass
 class Faults:
-    """What is wrong with the provider and the name servers."""
+    """What is wrong with one provider and its name servers."""
 
     outage: str = ""
     """down, hang, deny (writes), error (on writes) or reload (the command fails)."""
@@ -67,9 +91,9 @@ class Faults:
     glitch: str = ""
     """deny or error, for the next write only."""
     refused_values: set[str] = field(default_factory=set)
-    """The addresses that a hosted service does not accept."""
+    """The addresses that a hosted service or a script does not accept."""
     refused_names: set[str] = field(default_factory=set)
-    """The names that BIND's update policy denies."""
+    """The names that BIND's update policy or a script denies."""
     cut: str = ""
     """down, hang or hang-writes, for `cut_member` only."""
     cut_member: str = ""
@@ -91,7 +115,18 @@ class World:
         self.now = now
         self.servers: defaultdict[int, Server] = defaultdict(Server)
         self.balancers: dict[str, Balancer] = {}
-        self.faults = Faults()
+        self.copies: dict[tuple[str, Provider], Copy] = {}
+        self.faults: defaultdict[Provider, Faults] = defaultdict(Faults)
+        self.stopped_agents: set[str] = set()
+        """The standalone agents and the members of a cluster that do not report."""
+        self.offline_agents: set[str] = set()
+        """The agents that still report, but reach neither a server nor the anchor."""
+        self.blind_spots: set[tuple[str, int]] = set()
+        """Each agent that cannot reach a server, with that server."""
+        self.outdated_member = ""
+        """The member whose file a rollout has not reached yet."""
+        self.outdated_names: set[str] = set()
+        """The names that this member lacks, or has with other endpoints."""
         # The drain, force-down or force-up of each address or CNAME target, and when it changed.
         self.overrides: dict[str, str] = {}
         self.override_changed: dict[str, float] = {}
@@ -104,6 +139,10 @@ class World:
         for priority, servers in enumerate((name.servers, name.standby)):
             for server in servers:
                 balancer.entries[server] = self._entry(name, server, priority)
+        providers = [one for one in self.scenario.providers if name.zone in one.zones]
+        for provider in providers:
+            key = f"{name.fqdn}@{provider.name}" if providers[1:] else name.fqdn
+            self.copies[name.fqdn, provider] = Copy(balancer, provider, key)
 
     def _entry(self, name: Name, server: int, priority: int) -> Entry:
         scenario = self.scenario
@@ -118,12 +157,6 @@ class World:
         if priority is not None:
             entry.has_passed = entry.is_cordoned = False
 
-    def set_state(self, number: int, state: str) -> None:
-        server = self.servers[number]
-        if state != server.state:
-            server.failures += state != "up"
-            server.state, server.since = state, self.now()
-
     def set_override(self, value: str, kind: str) -> None:
         self.override_changed[value] = self.now()
         if kind:
@@ -131,9 +164,77 @@ class World:
         else:
             self.overrides.pop(value, None)
 
-    def passes(self, check: str, server: int) -> bool | None:
-        """Return the result of a check of this kind; None if it is inconclusive."""
-        state = self.servers[server].state
-        if state == "up" or check == "none" or (state == "error" and check not in HTTP_CHECKS):
-            return True
-        return None if state == "unroutable" else False
+    # -------------------------------------------------------------------------------------- votes
+
+    def set_state(self, number: int, state: str) -> None:
+        self._update_server(number, state)
+        if number == ANCHOR:
+            self.update_views()
+
+    def update_views(self) -> None:
+        """Apply a change of the agents' faults, or of the outdated names, to every server."""
+        for number in {number for one in self.balancers.values() for number in one.entries}:
+            self._update_server(number, self.servers[number].state)
+
+    def _update_server(self, number: int, state: str) -> None:
+        server, old = self.servers[number], self._results(number)
+        has_changed, had_dissent = state != server.state, "timeout" in server.views
+        server.state = state
+        views = tuple(self._view(agent, number) for agent in self.scenario.agent_ids)
+        server.views = () if {*views} == {state} else views
+        results = self._results(number)
+        # The vote of an agent that has just stopped still counts for a while.
+        if False in old or (had_dissent and self.stopped_agents):
+            server.down_until = self.now()
+        if has_changed or results != old:
+            server.failures += not all(results)
+            server.since = self.now()
+
+    def _results(self, number: int) -> list[bool | None]:
+        return [self.passes(check, number) for check in ("http", "tcp", "none")]
+
+    def _view(self, agent: str, number: int) -> str:
+        is_isolated = self.scenario.anchors and self.state_for(agent, ANCHOR) != "up"
+        # A standalone agent may get its checks from the outdated member.
+        may_be_outdated = agent == self.outdated_member or agent not in self.scenario.member_ids
+        is_unlisted = may_be_outdated and any(
+            number in self.balancers[fqdn].entries for fqdn in self.outdated_names
+        )
+        has_vote = not (is_isolated or is_unlisted or agent in self.stopped_agents)
+        return self.state_for(agent, number) if has_vote else ""
+
+    def state_for(self, agent: str, server: int) -> str:
+        """Return a server's state as one agent sees it."""
+        is_cut_off = agent in self.offline_agents or (agent, server) in self.blind_spots
+        return "timeout" if is_cut_off else self.servers[server].state
+
+    def votes(self, check: str, number: int) -> list[bool | None]:
+        server = self.servers[number]
+        return [check_result(check, view) for view in server.views or (server.state,)]
+
+    def passes(self, check: str, number: int) -> bool | None:
+        """Return the majority's result for a check of this kind; None if there is none."""
+        server = self.servers[number]
+        return _majority(check, server.views or (server.state,))
+
+    @property
+    def has_quorum_of_agents(self) -> bool:
+        agents, silent = self.scenario.agent_ids, set(self.stopped_agents)
+        if self.scenario.anchors:
+            silent |= {agent for agent in agents if self.state_for(agent, ANCHOR) != "up"}
+        return 2 * len(silent) < len(agents)
+
+
+def check_result(check: str, state: str) -> bool | None:
+    """Return the result of a check on a server in this state; None if it is inconclusive."""
+    if not state:
+        return None
+    if state == "up" or check == "none" or (state == "error" and check not in HTTP_CHECKS):
+        return True
+    return None if state == "unroutable" else False
+
+
+@cache
+def _majority(check: str, views: tuple[str, ...]) -> bool | None:
+    votes = [check_result(check, view) for view in views]
+    return next((vote for vote in (True, False) if 2 * votes.count(vote) > len(votes)), None)

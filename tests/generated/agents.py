@@ -1,0 +1,73 @@
+"""Runs real standalone agents, which report to the members over TLS on the in-memory network."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import trio
+
+from dnslb.agent.agent import HealthAgent, UpstreamSession
+from dnslb.agent.upstream import Upstream
+from dnslb.cli.certificates.ca import CertificateAuthority, CertificateRequest, create_ca
+from dnslb.net.clock import FakeClock
+from dnslb.net.tls import TlsFiles, client_context
+from dnslb.sources.prober import prober
+from tests.generated.config_files import AGENT_PORT, member_address
+from tests.generated.expectations import AGENT_SYNC_S
+from tests.generated.network import MEMBER
+from tests.generated.world import World
+
+_CERTIFICATE_DAYS = 36_500
+"""OpenSSL reads the real clock, so a certificate must be valid in both times."""
+
+
+class StandaloneAgents:
+    def __init__(self, world: World, directory: Path, wall_at: float) -> None:
+        self._world, self._wall_at = world, wall_at
+        self._pki = directory / "pki"
+        self._names = world.scenario.agent_ids[world.scenario.members :]
+        self._running: dict[str, trio.CancelScope] = {}
+        if self._names:
+            self._issue_certificates()
+
+    def _issue_certificates(self) -> None:
+        create_ca(self._pki, _CERTIFICATE_DAYS, self._wall_at)
+        authority = CertificateAuthority(self._pki, self._wall_at)
+        for name in self._world.scenario.agent_ids:
+            role, hosts = (
+                ("agent", ()) if name in self._names else ("member", (member_address(name),))
+            )
+            authority.issue_to_files(CertificateRequest(name, role, hosts, _CERTIFICATE_DAYS))
+
+    def follow_world(self, nursery: trio.Nursery) -> None:
+        """Start and stop agents. They run even before the first member does."""
+        for name in self._names:
+            if name in self._world.stopped_agents:
+                if name in self._running:
+                    self._running.pop(name).cancel()
+            elif name not in self._running:
+                self._running[name] = trio.CancelScope()
+                nursery.start_soon(self._run, name, self._running[name])
+
+    async def _run(self, name: str, scope: trio.CancelScope) -> None:
+        """Do what `dnslb.agent.main` does, apart from handling signals."""
+        MEMBER.set(name)
+        pki, clock = self._pki, FakeClock(wall_at=self._wall_at)
+        files = TlsFiles(ca=pki / "ca.crt", cert=pki / f"{name}.crt", key=pki / f"{name}.key")
+        context, members = client_context(files), self._world.scenario.member_ids
+        first = self._names.index(name) % len(members)
+        urls = [
+            f"https://{member_address(one)}:{AGENT_PORT}/"
+            for one in members[first:] + members[:first]
+        ]
+        checks = prober.Prober(name, clock=clock)
+        agent = HealthAgent(
+            [UpstreamSession(Upstream(url, name, lambda: context), interval_s=1) for url in urls],
+            checks,
+            clock,
+            sync_interval_s=AGENT_SYNC_S,
+            doubt=checks.recheck_if_up,
+            recheck=checks.recheck,
+        )
+        with scope:
+            await agent.run()

@@ -1,0 +1,64 @@
+"""The command of the provider ``exec``, with the world's faults, and without a process."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import trio
+
+from dnslb.net.system.subprocesses import CapturedOutput
+from tests.generated.name_servers import ADDRESS_TYPES, Zone
+from tests.generated.network import MEMBER
+from tests.generated.scenario import Provider
+from tests.generated.world import World
+
+
+class DnsScript:
+    """Follows the contract in `docs/providers/exec.md`. A change applies halfway through a call."""
+
+    def __init__(self, world: World, provider: Provider, zones: Mapping[str, Zone]) -> None:
+        self._world, self._provider, self._zones = world, provider, zones
+
+    async def run(self, arguments: Sequence[str], limit_s: float) -> CapturedOutput:
+        verb, zone, *rest = arguments
+        assert verb in ("get", "set"), arguments
+        faults, half_s = self._world.faults[self._provider], self._world.scenario.call_s / 2
+        effect = faults.effect(MEMBER.get(), zone, writes=verb == "set")
+        if effect == "hang":
+            await trio.sleep(limit_s)
+            return CapturedOutput(None, b"", b"")
+        await trio.sleep(half_s)
+        if effect:
+            result = _failure(f"the server's state is {effect}")
+        else:
+            result = (self._get if verb == "get" else self._set)(self._zones[zone], *rest)
+        await trio.sleep(half_s)
+        return result
+
+    def _get(self, zone: Zone, *names: str) -> CapturedOutput:
+        wanted = set(names)
+        lines = (
+            f"{name} {ttl} {rtype} {value}\n"
+            for (name, rtype), (ttl, values) in zone.rrsets.items()
+            if name in wanted
+            for value in sorted(values)
+        )
+        return CapturedOutput(0, "".join(lines).encode(), b"")
+
+    def _set(self, zone: Zone, name: str, rtype: str, ttl: str, *values: str) -> CapturedOutput:
+        faults = self._world.faults[self._provider]
+        if name in faults.refused_names or faults.refused_values.intersection(values):
+            return _failure(f"the policy does not allow this change of {name}")
+        if faults.glitch and rtype in ADDRESS_TYPES:
+            faults.glitch = ""
+            return _failure("a temporary error")
+        rrsets = {key: one for key, one in zone.rrsets.items() if key != (name, rtype)}
+        if values:
+            texts = (f'"{value}"' if rtype == "TXT" else value for value in values)
+            rrsets[name, rtype] = int(ttl), frozenset(texts)
+        zone.replace(rrsets)
+        return CapturedOutput(0, b"", b"")
+
+
+def _failure(text: str) -> CapturedOutput:
+    return CapturedOutput(1, b"", text.encode())

@@ -1,0 +1,270 @@
+"""Derives from the `World` which addresses each name must have, and must not have.
+
+After a change, dnslb needs time to notice it, so each address is *usable*, *unusable* or still
+uncertain. Each wait cites its row in the table of obstacles in `docs/internals/safety.md`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from tests.generated.scenario import FALLBACK
+from tests.generated.world import LONG_AGO, NEVER, Balancer, Entry, World
+
+REPORT_MAX_AGE_S, UP_AFTER_S = 45, 3
+"""Defaults from the configuration reference."""
+SLACK_S = 2
+DETECTION_S = 25
+"""Auto-detection waits for each server to respond, or to time out twice."""
+ANCHORS_S = 5
+"""Row: "a failure waits for the anchors"."""
+AGENT_SYNC_S = 10
+"""The standalone agents' ``--sync-interval``, and the longest time until they reconnect."""
+SOURCE_LAG_S = {"file": 3, "nodes": 2, "service": 2, "host": 8, "srv": 8}
+DNS_SOURCE_REMOVAL_S = 100
+"""An address that is missing from DNS responses is only removed after several (rule 3.11)."""
+
+
+@dataclass
+class Bounds:
+    """What a name must and must not publish; each value has the time since when, or from when."""
+
+    required: dict[str, float] = field(default_factory=dict)
+    forbidden: dict[str, float] = field(default_factory=dict)
+    down: dict[str, float] = field(default_factory=dict)
+    """The addresses that a majority votes down."""
+    failed: dict[str, float] = field(default_factory=dict)
+    """The addresses that are down and have enough healthy alternatives."""
+    static: dict[str, float] = field(default_factory=dict)
+    """The addresses without a majority, which must stay if they are published (rule 4.1)."""
+    ideal: set[str] = field(default_factory=set)
+    """What the name publishes in the end; empty if no address is usable."""
+    usable_from: float = NEVER
+    """When the name certainly has a usable address."""
+    certain_from: float = LONG_AGO
+
+
+class Expectations:
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.started, self.stopped = NEVER, LONG_AGO
+        """When dnslb was last started after no instance was running, and when it last stopped."""
+        self.ready_from = NEVER
+        """When a leader has certainly been elected."""
+        self.agents_ready_from = LONG_AGO
+        """When every standalone agent that runs is certainly connected."""
+        self._page_intervals: dict[int, float] = {}
+        self._has_timed_out = False
+        self._all_down_until: dict[str, float] = {}
+
+    def on_start(self) -> None:
+        self.started = self.world.now()
+        for server in self.world.servers.values():
+            is_recent = server.since + 3 * damping_s(server.failures) + 30 > self.stopped
+            if is_recent and server.failures:
+                server.since = self.started
+
+    def on_agents_reconnect(self) -> None:
+        """Row: "the first round of checks"."""
+        if self.world.scenario.agents:
+            self.agents_ready_from = self.world.now() + AGENT_SYNC_S + SLACK_S
+
+    def update(self) -> dict[str, Bounds]:
+        """Return the bounds of every name, and note what they imply for later."""
+        world, now = self.world, self.world.now()
+        self._count_names_per_server()
+        self._has_timed_out |= any(one.times_out for one in world.servers.values())
+        found = {fqdn: self.bounds(one) for fqdn, one in world.balancers.items()}
+        for fqdn, balancer in world.balancers.items():
+            if found[fqdn].usable_from > now:
+                # Row: "recovery from a total outage".
+                failures = max(world.servers[server].failures for server in balancer.entries)
+                self._all_down_until[fqdn] = now + 10 + damping_s(failures) + SLACK_S
+            if balancer.is_bare:
+                self._note_passed_checks(balancer)
+        return found
+
+    # ---------------------------------------------------------------------------------- detection
+
+    def page_interval_s(self, balancer: Balancer, server: int) -> float:
+        return balancer.name.interval or self._page_intervals.get(server, 10)
+
+    def _count_names_per_server(self) -> None:
+        """Page checks slow down so that a server gets at most one request per second."""
+        requests = Counter[int]()
+        for balancer in self.world.balancers.values():
+            if balancer.is_bare:
+                for server in balancer.entries:
+                    requests[server] += 2 if balancer.name.check == "bare-options" else 1
+        self._page_intervals = {server: max(10, 2 * count) for server, count in requests.items()}
+
+    @property
+    def round_s(self) -> float:
+        """The time for the first check of every page. Row: "the first round of checks"."""
+        spread_s = max(self._page_intervals.values(), default=0) / 5
+        return spread_s + (12 if spread_s and self._has_timed_out else 0)
+
+    def detection_s(self, balancer: Balancer, number: int) -> float:
+        """Return how long the checks may take to notice the server's current state.
+
+        Row: "checks have not failed often enough".
+        """
+        server = self.world.servers[number]
+        if not balancer.is_bare:
+            return (balancer.name.interval or 1) + (3 if server.times_out else 1.5)
+        if server.state in ("refused", "timeout"):
+            return 4
+        return self.page_interval_s(balancer, number) + 12
+
+    def checked_from(self, balancer: Balancer, entry: Entry) -> float:
+        """Return when the standalone agents certainly check an entry."""
+        if not self.world.scenario.agents:
+            return LONG_AGO
+        listed = max(balancer.added, entry.listed_changed, self.started)
+        listed += SOURCE_LAG_S.get(balancer.name.source, 0)
+        # They get an auto-detected check only after they have voted on its detection.
+        rounds = 3 if balancer.is_bare else 1
+        return max(self.agents_ready_from, listed) + rounds * AGENT_SYNC_S
+
+    def _note_passed_checks(self, balancer: Balancer) -> None:
+        is_slow = any(self.world.servers[server].failures for server in balancer.entries)
+        detected = max(self.ready_from, balancer.added) + self.round_s
+        detected += DETECTION_S if is_slow else 1
+        for entry in balancer.listed:
+            if not entry.has_passed and entry.value not in self.world.overrides:
+                usable_from = self._usable_from(balancer, entry)
+                entry.has_passed = self.world.now() > max(detected, usable_from)
+
+    # -------------------------------------------------------------------------------- one address
+
+    def _down_from(self, balancer: Balancer, entry: Entry) -> float:
+        """Return when the entry certainly counts as down. Row: "`down-after`"."""
+        world = self.world
+        if world.passes(balancer.name.check, entry.server) is not False:
+            return NEVER
+        if world.overrides.get(entry.value) == "force-up":
+            return NEVER
+        since = world.servers[entry.server].since
+        if since > self.stopped - 60:
+            since = max(since, min(self.started, world.now()))
+        if balancer.name.down_after:
+            since = max(since, self.started, balancer.added, entry.listed_changed)
+        since = max(since, world.override_changed.get(entry.value, LONG_AGO))
+        since = max(since, self.checked_from(balancer, entry))
+        if balancer.is_bare and not entry.has_passed:
+            since = max(since, self.started, balancer.added, entry.listed_changed)
+            since += self.round_s + DETECTION_S
+        since += ANCHORS_S * world.scenario.anchors
+        return since + self.detection_s(balancer, entry.server) + balancer.name.down_after
+
+    def _unusable_from(self, balancer: Balancer, entry: Entry) -> float:
+        times = [NEVER]
+        # Row: "the address has never passed its auto-detected check".
+        if entry.has_passed or not balancer.is_bare:
+            times.append(self._down_from(balancer, entry))
+        override = self.world.overrides.get(entry.value)
+        if override in ("drain", "force-down"):
+            times.append(self.world.override_changed[entry.value] + 1)
+        if entry.is_cordoned and not override and not self.world.scenario.ipv6:
+            times.append(entry.cordon_changed + 3)
+        if not entry.is_listed:
+            times.append(self._removed_from(balancer, entry))
+        return min(times)
+
+    def _removed_from(self, balancer: Balancer, entry: Entry) -> float:
+        """Return when it must go. Row: "a removed address waits for its replacement"."""
+        lag_s = SOURCE_LAG_S.get(balancer.name.source, 1)
+        since = entry.listed_changed
+        if balancer.name.source in ("host", "srv"):
+            lag_s, since = DNS_SOURCE_REMOVAL_S, max(since, self.ready_from)
+        known_from = [
+            min(self._usable_from(balancer, one), self._unusable_from(balancer, one))
+            for one in balancer.listed
+        ]
+        return max(since + lag_s, *known_from)
+
+    def _usable_from(self, balancer: Balancer, entry: Entry) -> float:
+        override = self.world.overrides.get(entry.value)
+        if not entry.is_listed or (override != "force-up" and (override or entry.is_cordoned)):
+            return NEVER
+        server = self.world.servers[entry.server]
+        listed_from = entry.listed_changed + SOURCE_LAG_S.get(balancer.name.source, 1)
+        changed = max(self.world.override_changed.get(entry.value, LONG_AGO), entry.cordon_changed)
+        if override == "force-up":
+            return max(listed_from, changed) + SLACK_S
+        if not self.world.passes(balancer.name.check, entry.server):
+            return NEVER
+        detection_s = self.detection_s(balancer, entry.server)
+        first_check = max(listed_from, self.checked_from(balancer, entry))
+        first_check += detection_s if balancer.is_bare else 2
+        return damping_s(server.failures) + max(
+            server.since + detection_s, first_check, changed + 3
+        )
+
+    def _static_from(self, balancer: Balancer, entry: Entry) -> float:
+        """Return from when a preferred address without a majority may not be withdrawn."""
+        world, server = self.world, self.world.servers[entry.server]
+        if entry.priority or entry.is_cordoned or not entry.is_listed or world.outdated_member:
+            return NEVER
+        is_unknown = world.passes(balancer.name.check, entry.server) is None
+        if not is_unknown or entry.value in world.overrides:
+            return NEVER
+        since = server.down_until + REPORT_MAX_AGE_S + self.detection_s(balancer, entry.server)
+        changed = max(world.override_changed.get(entry.value, LONG_AGO), entry.cordon_changed)
+        return max(since + damping_s(server.failures), changed, entry.listed_changed)
+
+    # ----------------------------------------------------------------------------------- one name
+
+    def bounds(self, balancer: Balancer) -> Bounds:
+        entries, name = list(balancer.entries.values()), balancer.name
+        usable = {entry.value: self._usable_from(balancer, entry) for entry in entries}
+        unusable = {entry.value: self._unusable_from(balancer, entry) for entry in entries}
+        bounds = Bounds(usable_from=min(usable.values()))
+        known = (min(usable[value], unusable[value]) for value in usable)
+        bounds.certain_from = max((time for time in known if time < NEVER), default=LONG_AGO)
+        preferred = [entry.value for entry in entries if not entry.priority]
+        preferred_from = _nth(map(usable.get, preferred), name.min_published)
+        standby_from = max(map(unusable.get, preferred))
+        for entry in entries:
+            since = max(usable[entry.value], standby_from if entry.priority else LONG_AGO)
+            if since < NEVER:
+                bounds.required[entry.value] = since
+        bounds.ideal = set(bounds.required)
+        enough_from = bounds.usable_from
+        if name.min_published > 1:  # Row: "`min-published`".
+            enough_from = _nth(bounds.required.values(), name.min_published)
+        enough_from = max(enough_from, self._all_down_until.get(name.fqdn, LONG_AGO))
+        for entry in entries:
+            value = entry.value
+            since = max(unusable[value], enough_from)
+            if entry.priority and self.world.overrides.get(value) != "force-up":
+                since = min(since, max(preferred_from, enough_from))
+            bounds.forbidden[value] = since
+            if usable[value] == NEVER:
+                bounds.down[value] = self._down_from(balancer, entry)
+                bounds.failed[value] = max(bounds.down[value], enough_from)
+                bounds.static[value] = self._static_from(balancer, entry)
+        bounds.forbidden[FALLBACK] = enough_from
+        self._add_all_down_policy(balancer, bounds, max(unusable.values()))
+        return bounds
+
+    def _add_all_down_policy(self, balancer: Balancer, bounds: Bounds, down_from: float) -> None:
+        if down_from == NEVER or any(
+            entry.value in self.world.overrides or entry.is_cordoned
+            for entry in balancer.entries.values()
+        ):
+            return
+        if balancer.name.when_all_down == "fallback":
+            bounds.required = {FALLBACK: down_from}
+
+
+def damping_s(failures: int) -> float:
+    """Return the longest flap damping. Row: "the only alternative waits for `up-after`"."""
+    return min(300, UP_AFTER_S * 2 ** max(0, failures - 1))
+
+
+def _nth(times: Iterable[float], count: int) -> float:
+    """Return the time at which ``count`` of ``times`` have been reached."""
+    return [*sorted(times), *[NEVER] * count][count - 1]

@@ -1,0 +1,190 @@
+"""One simulated provider: its zones, its API or files, and its name servers."""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+
+import trio
+
+from dnslb.net.system.subprocesses import SubprocessResult
+from tests.doubles.hosted.api import SECRET
+from tests.generated import hosted
+from tests.generated.dns_script import DnsScript
+from tests.generated.name_servers import (
+    NameServer,
+    Primary,
+    RRsets,
+    Zone,
+    changed_values,
+    initial_zones,
+    ttls_at,
+    values_at,
+    with_values,
+    write_key_file,
+)
+from tests.generated.network import Network, Service
+from tests.generated.runner import OnWrite
+from tests.generated.scenario import Provider, internal_address
+from tests.generated.world import World
+
+NAME_SERVERS = {f"ns{number}": f"10.53.0.{number}" for number in range(1, 6)}
+"""Each provider has two, and the last one serves the undelegated subzone."""
+SUBZONE = "eu.example.org"
+
+
+class SimulatedProvider:
+    """Serves the provider on ``network``, and reports dnslb's changes to ``on_write``."""
+
+    def __init__(
+        self, world: World, provider: Provider, network: Network, directory: Path, on_write: OnWrite
+    ) -> None:
+        self._world, self._provider, self._network = world, provider, network
+        self._directory, self._on_write = directory, on_write
+        scenario = world.scenario
+        self._index = scenario.providers.index(provider)
+        hosts = list(NAME_SERVERS)[2 * self._index :][:2]
+        self._servers = [NAME_SERVERS[host] for host in hosts]
+        self._zones = initial_zones(scenario, provider, hosts)
+        self._zone_of = {name.fqdn: self._zones.get(name.zone) for name in scenario.names}
+        self._frozen: dict[str, RRsets] = {}
+        self._cloudflare: hosted.Cloudflare | None = None
+        self.script = DnsScript(world, provider, self._zones)
+        for zone in self._zones.values():
+            zone.on_change = self._on_change
+            zone.is_private = provider.kind == "route53" and not scenario.verifies
+        secondary = NameServer(lambda zone: self._frozen.get(zone) or self.public_records(zone))
+        network.services[self._servers[0], 53] = Service(NameServer(self.public_records).respond)
+        network.services[self._servers[1], 53] = Service(secondary.respond)
+        self.settings: dict[str, object] = getattr(self, f"_serve_{provider.kind}")()
+        """The settings that select this provider."""
+        if not scenario.is_verified(provider) and provider.kind in ("bind", "cloudflare"):
+            self.settings["verify-servers"] = "off"
+
+    def _on_change(self, old: RRsets, new: RRsets) -> None:
+        for fqdn, before, after in changed_values(old, new):
+            self._on_write(fqdn, self._provider, before, after)
+
+    def public_records(self, zone: str) -> RRsets | None:
+        found = self._zones.get(zone)
+        return found.rrsets if found and not found.is_private else None
+
+    def served(self, fqdn: str) -> tuple[set[str], set[str]]:
+        zone = self._zone_of[fqdn]
+        values, frozen = values_at(zone.rrsets, fqdn), self._frozen.get(zone.name)
+        return values, values if frozen is None else values_at(frozen, fqdn)
+
+    def ttls(self, fqdn: str) -> set[int]:
+        return ttls_at(self._zone_of[fqdn].rrsets, fqdn)
+
+    def follow_world(self) -> None:
+        zone = self._zones.get(self._world.faults[self._provider].frozen_zone)
+        self._frozen = {zone.name: self._frozen.get(zone.name, zone.rrsets)} if zone else {}
+
+    def edit(self, fqdn: str, values: set[str]) -> None:
+        """Replace a name's records as another tool would."""
+        zone = self._zone_of[fqdn]
+        old, zone.on_change = zone.rrsets, lambda old, new: None
+        is_route53 = self._provider.kind == "route53"
+        zone.replace(with_values(old, fqdn, values), increments_serial=not is_route53)
+        zone.on_change = self._on_change
+        if self._cloudflare is not None:
+            self._cloudflare.follow_edit(old, zone.rrsets)
+        if self._provider.kind == "file":
+            self._write_zone_file(zone)
+
+    # --------------------------------------------------------------------------------- zone files
+
+    def _zone_file(self, zone: str) -> Path:
+        return self._directory / f"zones{self._index}" / f"{zone}.zone"
+
+    def _write_zone_file(self, zone: Zone) -> None:
+        path = self._zone_file(zone.name)
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(zone.to_text())
+        os.utime(path, (time.time(), time.time()))  # The kernel's clock is not simulated.
+
+    def _serve_file(self) -> dict[str, object]:
+        for zone in self._zones.values():
+            self._write_zone_file(zone)
+        return {
+            "file-dir": str(self._zone_file("").parent),
+            "file-reload-command": f"/bin/true {self._index} {{zone}}",
+            "verify-servers": self._servers,
+            "file-shared": self._world.scenario.members > 1,
+        }
+
+    async def reload(self, zone: str) -> SubprocessResult:
+        await trio.sleep(0.02)
+        if self._world.faults[self._provider].effect("", zone, writes=True):
+            return SubprocessResult(1, "rndc: connect failed")
+        self._zones[zone].load(self._zone_file(zone).read_text())
+        return SubprocessResult(0, "")
+
+    # ---------------------------------------------------------------------------- the other types
+
+    def _refuses(self, member: str) -> bool:
+        return self._world.faults[self._provider].effect(member, "", writes=False) == "down"
+
+    def _serve_bind(self) -> dict[str, object]:
+        primary, key = Primary(self._world, self._provider, self._zones), self._directory / "key"
+        self._network.services[self._servers[0], 53] = Service(
+            primary.respond, 0.005, self._refuses
+        )
+        write_key_file(key)
+        return {"bind-server": self._servers[0], "bind-key-file": str(key)}
+
+    def _serve_exec(self) -> dict[str, object]:
+        scenario = self._world.scenario
+        return {
+            "exec-command": f"/bin/true {self._index}",
+            "exec-zones": list(self._zones),
+            "exec-shared": scenario.members > 1,
+            **({"verify-servers": self._servers} if scenario.verifies else {}),
+        }
+
+    def _serve_api(self, api: hosted.HostedService) -> str:
+        address = ("127.0.0.1", 8053 + self._index)
+        self._network.services[address] = Service(api.respond, 0.15, self._refuses)
+        return f"http://{address[0]}:{address[1]}"
+
+    def _serve_cloudflare(self) -> dict[str, object]:
+        zone = self._zones["example.org"]
+        self._cloudflare = hosted.Cloudflare(self._world, self._provider, zone)
+        url = self._serve_api(self._cloudflare)
+        return {"cloudflare-url": f"{url}/client/v4", "cloudflare-token": SECRET}
+
+    def _serve_route53(self) -> dict[str, object]:
+        leftover = "" if self._index else self._world.scenario.leftover
+        zones = [*self._zones.values(), *self._leftover_zones(leftover)]
+        api = hosted.Route53(self._world, self._provider, zones)
+        settings: dict[str, object] = {"route53-url": self._serve_api(api)}
+        ids = {zone.name: zone_id for zone_id, zone in reversed(api.zones.items())}
+        if leftover == "stale-id":
+            settings["route53-zones"] = {"example.net": "ZDELETED", **ids}
+        elif leftover == "private-namesake":
+            settings["route53-zones"] = ids
+        return settings
+
+    def _leftover_zones(self, leftover: str) -> list[Zone]:
+        """Return the hosted zones that could hold one of dnslb's names, but must not."""
+        if leftover in ("", "stale-id"):
+            return []
+        name = "example.org" if leftover == "private-namesake" else SUBZONE
+        zone = Zone(name, ["ns5"], is_private=leftover != "subzone")
+        for one in self._world.scenario.names if zone.is_private else ():
+            if one.fqdn.endswith(f".{name}") and one.existing != "none":
+                zone.rrsets = with_values(zone.rrsets, one.fqdn, [internal_address(199)])
+        if not zone.is_private:
+            server = NameServer(lambda asked: zone.rrsets if asked == name else None)
+            self._network.services[NAME_SERVERS["ns5"], 53] = Service(server.respond)
+        # No load balancer belongs to this provider, so the oracle objects to any change.
+        wrong = Provider(f"the {leftover}", "route53", (name,))
+
+        def report(old: RRsets, new: RRsets) -> None:
+            for fqdn, before, after in changed_values(old, new):
+                self._on_write(fqdn, wrong, before, after)
+
+        zone.on_change = report
+        return [zone]

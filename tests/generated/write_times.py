@@ -1,0 +1,49 @@
+"""How long a decision may take to reach a provider.
+
+The withdrawal of a failed or drained address waits only for others of its kind. Any other change
+may wait for all of the provider's zones and names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from tests.generated.scenario import HOSTED, Provider, Scenario
+from tests.generated.world import Copy
+
+WRITE_S = 4
+"""The time for one change, with one retry. Row: "the interval between two writes to a zone"."""
+UNFENCED_S = 10
+"""Row: "a new leader waits for the previous leader's write"."""
+
+
+class Backlog(NamedTuple):
+    """The size of the work that a change may have to wait for."""
+
+    zones: int = 0
+    names: int = 0
+
+    @classmethod
+    def of(cls, copies: Collection[Copy]) -> Backlog:
+        return cls(len({copy.name.zone for copy in copies}), len(copies))
+
+
+class WriteTimes(NamedTuple):
+    takeover_s: float
+    """From a leader's election until it has claimed and read the zones."""
+    write_s: float
+
+
+def write_times(scenario: Scenario, provider: Provider, backlog: Backlog) -> WriteTimes:
+    """Row: "a provider call hangs, or waits for the rate limit"."""
+    zones, names = max(1, backlog.zones), backlog.names
+    if provider.kind in HOSTED:
+        return WriteTimes(UNFENCED_S + 2 * zones, WRITE_S + 2 + zones + names / 20)
+    if provider.kind == "exec":
+        # A write reads three times, and sets each address type of each name. Another may be in
+        # flight, and one may fail.
+        calls = 4 * zones + 2.5 * names + 8
+        call_s = scenario.call_s
+        return WriteTimes(UNFENCED_S + 6 * zones * call_s, WRITE_S + calls * call_s)
+    return WriteTimes(0 if provider.kind == "bind" else UNFENCED_S, WRITE_S)
