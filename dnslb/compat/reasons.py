@@ -33,6 +33,7 @@ _PHRASES: Mapping[ReasonKind, str] = {
     "login-refused": "the check's login is refused",  # since 0.4.0
     "service-error": "passes despite the error ",  # ordinary text to 0.4.0 and earlier
     "unresolved": "does not resolve: ",  # since 0.4.0
+    "wrong-role": "the Redis server is a ",  # ordinary text to 0.4.0
     "not-checked": "not checked: ",
     "other": "",  # The empty phrase must come last, because it matches any text.
 }

@@ -37,6 +37,7 @@ MESSAGES = {
     "the check's login is refused": Reason("login-refused"),
     'passes despite the error "ERR no"': Reason("service-error", '"ERR no"'),
     "does not resolve: a. has no address": Reason("unresolved", "a. has no address"),
+    "the Redis server is a replica, not a primary": Reason("wrong-role", "replica, not a primary"),
     "not checked: no route": Reason("not-checked", "no route"),
 }
 SEARCHED_BY_0_3_0 = {

@@ -105,6 +105,8 @@ class BalancerHealth:
         self._reported = bytearray(len(lb.endpoints))
         # The CNAME targets that resolved when their health was last known.
         self._resolved = NO_ADDRESSES
+        self.wrong_role = NO_ADDRESSES
+        """The addresses whose server reported the wrong role, and has not passed a check since."""
 
     def reconfigure(self, lb: LoadBalancer) -> None:
         """Use a new configuration; the addresses and endpoints that stay keep their state."""
@@ -126,6 +128,8 @@ class BalancerHealth:
             known, self._since_before_reload = self._since_before_reload, {}
             self.since_wall = [known.get(e, now.wall) for e in self.lb.endpoints]
         before, self.states = self.states, bytes(map(votes.states.__getitem__, self.indexes))
+        if DOWN in self.states or self.wrong_role:
+            self._update_wrong_role(votes)
         if self.states == before:
             return []
         changed = {p for p, state in enumerate(self.states) if state != before[p]}
@@ -140,6 +144,17 @@ class BalancerHealth:
             for positions in one.roles.values() or [one.positions]
             if (change := self._report(one, positions))
         ]
+
+    def _update_wrong_role(self, votes: VoteCount) -> None:
+        wrong = set(self.wrong_role).intersection(self.dampers)
+        for endpoint, index in zip(self.lb.endpoints, self.indexes, strict=True):
+            if endpoint.monitor.role and votes.states[index] == UP:
+                wrong.discard(endpoint.address)
+            elif endpoint.monitor.role and votes.states[index] == DOWN:
+                reason = votes.details.why_down(index)
+                if reason is not None and reason.kind == "wrong-role":
+                    wrong.add(endpoint.address)
+        self.wrong_role = frozenset(wrong) or NO_ADDRESSES
 
     def _report(self, one: MonitoredAddress, positions: Sequence[int]) -> HealthChange | None:
         """Return a change if the endpoints of one address and priority have a new state."""

@@ -169,7 +169,10 @@ class Balancer:
         if self.healthy:
             recovery.on_some_healthy(self.lb, self.healthy, self.desired.addresses, context)
         elif self.dampers and not self.unknown:
-            history = history._replace(withdrawn_s=recovery.on_all_down(self.lb.name, context))
+            withdrawn_s = recovery.on_all_down(self.lb.name, context)
+            for address in self.health.wrong_role:
+                withdrawn_s.pop(address, None)
+            history = history._replace(withdrawn_s=withdrawn_s)
         return history._replace(recovering=recovery.recovering) if recovery.recovering else history
 
     def _without_first_result(self, candidates: Sequence[AddressCandidate]) -> dict[str, int]:

@@ -30,6 +30,7 @@ ReasonKind = Literal[
     "login-refused",  # healthy, but a MySQL server refuses the check's login
     "service-error",  # healthy, but a service replies with an error that may concern only the check
     "unresolved",  # a CNAME target has no address, or leads back to the published name
+    "wrong-role",  # a Redis server works, but has another replication role than the required one
     "not-checked",  # a problem on the agent's machine; the check is inconclusive
 ]
 
@@ -51,6 +52,7 @@ _TEXTS: Mapping[ReasonKind, str] = {
     "every 5 minutes",
     "service-error": "passes despite the error ",
     "unresolved": "does not resolve: ",
+    "wrong-role": "the Redis server is a ",
     "not-checked": "not checked: ",
 }
 

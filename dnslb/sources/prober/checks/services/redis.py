@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.checks.buffered_connection import unexpected
 from dnslb.sources.prober.checks.service_base import Reply, Session, passes_despite, quoted
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
@@ -51,7 +52,7 @@ async def _verify_role(session: Session) -> CheckResult:
     if (role := _ROLES.get(await _read_string(session))) is None:
         raise unexpected("Redis")
     if role != session.monitor.role:
-        return failed(f"the Redis server is a {role}, not a {session.monitor.role}")
+        return CheckResult(False, Reason("wrong-role", f"{role}, not a {session.monitor.role}"))
     return await _verify_synchronized(session) if role == "replica" else SUCCESS
 
 
