@@ -20,6 +20,7 @@ from dnslb.api.text import plural
 from dnslb.config.tables.endpoint_sources import SRV
 from dnslb.config.tables.kubernetes_source import K8S, read_place
 from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
+from dnslb.daemon.endpoints import own_wildcard
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import resolution_step
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_published
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
@@ -101,6 +102,7 @@ class Discovery:
         self._is_leader = False
         self._watched: Watchable[frozenset[str]] = Watchable(frozenset())
         self._names: dict[str, dict[str, RecordTracker[str]]] = {}
+        self._wildcard_tests: dict[str, dict[str, own_wildcard.WildcardTest]] = {}
         self._services: dict[str, RecordTracker[SrvRecord]] = {}
         self._files: dict[str, TargetFile] = {}
         self._lookups = trio.CapacityLimiter(LOOKUPS_MAX)
@@ -135,7 +137,7 @@ class Discovery:
         """
         if leads != self._is_leader:
             self._is_leader = leads
-            self._names, self._services, self._files = {}, {}, {}
+            self._names, self._services, self._files, self._wildcard_tests = {}, {}, {}, {}
             self._update_watched()
 
     def _update_watched(self) -> None:
@@ -231,12 +233,20 @@ class Discovery:
         names = dict.fromkeys(row.name for row in rows if row.name)
         lookups = {name: before.get(name) or self._lookup(place, name) for name in names}
         self._names[place] = lookups
+        tests = self._update_wildcard_tests(place, names)
         found: dict[str, tuple[str, ...]] = {}
 
         async def find(name: str, lookup: RecordTracker[str]) -> None:
             async with self._lookups:
                 found[name] = await lookup.records()
-            if lookup.problem:
+                if test := tests.get(name):
+                    await test.refresh()
+            if test and test.origin != "other":
+                problems.insert(0, test.problem)
+                known = self._index().hosts.get(name.removesuffix("."), ())
+                is_own = test.origin == "wildcard"
+                found[name] = () if is_own else tuple(dict.fromkeys((*known, *found[name])))
+            elif lookup.problem:
                 problems.append(f"{name.removesuffix('.')} {lookup.problem}")
             if found[name] and (watch := self._watches.get(place)) is not None:
                 found[name] = tuple(one for one in found[name] if is_published(watch.source, one))
@@ -262,6 +272,21 @@ class Discovery:
                 ]
         targets = (row.target._replace(host=host) for row, some in hosts.items() for host in some)
         return tuple(dict.fromkeys(targets)), problems
+
+    def _update_wildcard_tests(
+        self, place: str, names: Collection[str]
+    ) -> dict[str, own_wildcard.WildcardTest]:
+        """Return a test for each host name that lies below a wildcard which uses this source."""
+        before, tests = self._wildcard_tests.get(place, {}), {}
+        users = [one for one in self._balancers_by_source.get(place, ()) if one.startswith("*.")]
+        for name in names if users else ():
+            if wildcard := own_wildcard.covering_wildcard(name, users):
+                test = before.get(name)
+                if test is None or test.wildcard != wildcard:
+                    test = own_wildcard.WildcardTest(name, wildcard, self._resolver(), self._clock)
+                tests[name] = test
+        self._wildcard_tests[place] = tests
+        return tests
 
     def _with_current_cordons(self, place: str, rows: Sequence[ListedTarget]) -> tuple[Target, ...]:
         """Return a Kubernetes source's stored targets with the cordons in ``rows``; else ()."""
@@ -352,7 +377,10 @@ class Discovery:
             first += f" (and {plural(len(others), 'more problem')})"
         # `getent` and `dig +search` use the search domains in /etc/resolv.conf, as dnslb does.
         step = f"run `getent ahosts {place}` on this machine to check the lookup"
-        if place.startswith(SRV):
+        tests = self._wildcard_tests.get(place, {}).values()
+        if any(one.origin != "other" for one in tests):
+            step = own_wildcard.STEP
+        elif place.startswith(SRV):
             step = (
                 f"run `dig +search {place.removeprefix(SRV)} SRV` on this machine to check the "
                 "lookup"

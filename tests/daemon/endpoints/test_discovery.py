@@ -48,7 +48,7 @@ class Records:
 class Stage:
     """A discovery whose results take effect at once."""
 
-    def __init__(self, *places: str) -> None:
+    def __init__(self, *places: str, name: str = "www.example") -> None:
         self.records = Records()
         self.alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self.dead: set[str] = set()
@@ -57,7 +57,7 @@ class Stage:
         )
         pattern = endpoint(f"tcp://{ANY_ADDRESS}:80")
         sources = tuple(EndpointSource(place, (pattern,)) for place in places)
-        self.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
+        self.discovery.configure(Settings((LoadBalancer(name, (), sources=sources),)))
         self.told: list[DiscoveredTargets] = []
 
     def _use(self, found: DiscoveredTargets) -> None:
@@ -96,6 +96,34 @@ async def test_only_leader_resolves_name_and_tracks_its_changes(
     assert stage.hosts() == {A, B, C}, "some servers give a part of their records in each answer"
     await trio.sleep(60)
     assert stage.hosts() == {B, C}
+
+
+@pytest.mark.parametrize(
+    ("below", "hosts", "alert"),
+    [
+        ((), {A}, ""),
+        ((A,), {A, B}, f"{NAME} is skipped, because it resolves through dnslb's own wildcard"),
+        ((C,), {A, B}, f"cannot tell whether {NAME} resolves through"),
+        ("timed out", {A, B}, f"cannot tell whether {NAME} resolves through"),
+    ],
+)
+async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for_its_host(
+    nursery: trio.Nursery, autojump_clock: MockClock, below, hosts: set[str], alert: str
+) -> None:
+    stage = Stage(NAME, name="*.provider.example")
+    stage.discovery.in_force = {NAME: (Target(A, name=NAME), Target(B, name=NAME))}
+    stage.dead = {B}
+    stage.records.addresses = {
+        NAME: (A,),
+        "dnslb-wildcard-test.provider.example": (A,),
+        f"dnslb-wildcard-test.{NAME}": below,
+    }
+    nursery.start_soon(stage.discovery.run)
+    stage.discovery.set_leading(True)
+    await trio.sleep(600)
+    assert stage.hosts() == hosts
+    assert alert in stage.row
+    assert bool(stage.row) == bool(alert)
 
 
 async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(

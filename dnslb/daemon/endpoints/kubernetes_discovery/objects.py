@@ -173,7 +173,8 @@ def _node_listing(source: KubernetesSource, node: ApiObject) -> Listing:
     published = internal if source.publish == "internal" else external
     if not published or (source.checks_external and not external):
         kind = "InternalIP" if source.publish and not internal else "ExternalIP"
-        return Listing(skipped=(f"node {name} is skipped, because it has no {kind} address",))
+        text = f"node {name} is skipped, because it has no {kind} address that clients can use"
+        return Listing(skipped=(text,))
     checked = external if source.checks_external else internal
     site = source.site
     if not site and node.metadata.labels is not None:
@@ -199,7 +200,7 @@ def _is_cordoned(node: ApiObject) -> bool:
 
 
 def _first_of_each_version(addresses: Iterable[_Address], kind: str) -> dict[str, str]:
-    """Return a node's first valid address of this kind for each record type.
+    """Return a node's first usable address of this kind for each record type.
 
     Later addresses belong to secondary network interfaces.
     """
@@ -230,9 +231,10 @@ def _usable_name(text: str) -> str:
 
 
 def _usable_address(text: str) -> str:
-    """Return an IP address in canonical form; "" if it is invalid or unspecified."""
+    """Return an IP address in canonical form; "" if it is invalid, or cannot be a server's."""
     try:
         address = to_address(text)
     except InvalidValue:
         return ""
-    return "" if address in ("0.0.0.0", "::") else address
+    ip = ip_address(address)
+    return "" if ip.is_unspecified or ip.is_link_local or ip.is_multicast else address

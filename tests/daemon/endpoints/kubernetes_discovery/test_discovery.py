@@ -450,6 +450,8 @@ async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_e
         ("?publish=internal", (A,), [], f"warning: .* {A} is skipped"),
         ("?publish=internal", ("both.cloud.example",), ["10.0.0.3"], "$"),
         ("?publish=internal", (CLOUD_NAME,), [], "warning: .* no address for publish=internal"),
+        ("", (A, "fe80::1", "169.254.0.1"), [A], "info: .* 'fe80::1' is skipped"),
+        ("", ("224.0.0.1", "ff02::1", "::", "127.0.0.1"), ["127.0.0.1"], "info: .* is skipped"),
         ("", (A, "www.example"), [A], "info: .* dnslb publishes that name"),
         ("", ("www.example",), [], "warning: .* dnslb publishes that name"),
     ],
