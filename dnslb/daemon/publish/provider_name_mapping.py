@@ -98,6 +98,7 @@ def with_name_mapping(publication: ProviderBundle, provider: str) -> ProviderBun
         review=review and review_plan,
         rehearse=rehearse and rehearse_plainly,
         caveat=publication.caveat and caveat_plainly,
+        is_transferred=lambda zone: publication.is_transferred(plain_name(zone)),
         end_requests=requests.end,
     )
 
