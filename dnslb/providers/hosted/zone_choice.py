@@ -7,11 +7,20 @@ that no parent delegates to, beside the zone that clients query.
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Hashable,
+    Iterable,
+    Sequence,
+)
 from contextlib import asynccontextmanager
 from typing import Generic, NamedTuple, TypeVar
 
 from dnslb.errors import ProviderError, ProviderRefusal
+from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.names import marker_name
 from dnslb.providers.common import marker
@@ -81,15 +90,25 @@ def _without_delegating_parents(zones: Sequence[Candidate]) -> list[Candidate]:
     return [z for z in zones if z.is_private or len(z.name) >= cut]
 
 
+def _served(zones: Sequence[Candidate]) -> list[Candidate]:
+    return [z for z in zones if not z.is_undelegated]
+
+
 def _longest_served(zones: Sequence[Candidate]) -> list[Candidate]:
-    zones = [z for z in zones if not z.is_undelegated] or zones
+    zones = _served(zones) or zones
     longest = max(len(z.name) for z in zones)
     return [z for z in zones if len(z.name) == longest]
 
 
-def _has_addresses(name: str, records: Iterable[ServiceRecord]) -> bool:
+def _addresses(name: str, records: Iterable[ServiceRecord]) -> set[str]:
+    """Return the values of the address, CNAME and alias records at ``name``."""
     # A slash marks a vendor's alias type.
-    return any(r.name == name and (r.rtype in MANAGED_RTYPES or "/" in r.rtype) for r in records)
+    found = (r for r in records if r.name == name and (r.rtype in MANAGED_RTYPES or "/" in r.rtype))
+    return {_comparable(one.value) for one in found}
+
+
+def _comparable(value: str) -> str:
+    return address_of(value, "AAAA") or value.lower().removesuffix(".")
 
 
 class ZoneChooser:
@@ -108,13 +127,15 @@ class ZoneChooser:
         name: str,
         zones: Sequence[Candidate],
         read: Callable[[Candidate], Awaitable[Sequence[ServiceRecord]]],
+        endpoints: Collection[str] = (),
     ) -> list[Candidate]:
-        """Return the zone for ``name``, or several of one name if nothing tells them apart.
+        """Return the zone for ``name``, or several if nothing tells them apart.
 
         ``read`` returns a zone's records at the name and at the ownership marker, and possibly
         others; none if access is denied. In order of preference, the result is the zone in which
-        dnslb already manages the name, the only zone with its records, or the longest match that is
-        not an undelegated public zone.
+        dnslb already manages the name, the only zone with its records, the only one in which they
+        have one of the addresses ``endpoints``, or the longest match that is not an undelegated
+        public zone. If several served zones have the records, their lengths decide nothing.
         """
         zones = _without_delegating_parents(zones)
         zones = [z for z in zones if z.name == self._zone_of.get(name)] or zones
@@ -122,11 +143,13 @@ class ZoneChooser:
             return zones
         records = {zone: await read(zone) for zone in zones}
         listing = [z for z in zones if self._marker_lists(name, z.name, records[z])]
-        holding = [z for z in zones if _has_addresses(name, records[z])]
-        for preferred in (listing, holding):
+        addresses = {zone: _addresses(name, records[zone]) for zone in zones}
+        holding = [z for z in zones if addresses[z]]
+        matching = [z for z in zones if not addresses[z].isdisjoint(map(_comparable, endpoints))]
+        for preferred in (listing, holding, matching):
             if len(preferred) == 1:
                 return preferred
-        return _longest_served(zones)
+        return _served(matching) or _served(holding) or _longest_served(zones)
 
     def _marker_lists(self, name: str, zone: str, records: Iterable[ServiceRecord]) -> bool:
         """Return whether the zone's ownership marker is ours and lists ``name`` as managed."""

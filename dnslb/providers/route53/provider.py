@@ -15,11 +15,12 @@ from functools import partial
 import trio
 
 from dnslb.api.text import join_limited
-from dnslb.errors import ProviderError
+from dnslb.errors import ProviderError, ProviderRefusal
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.rate_limit import RateLimit
-from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.readiness import Blocker, Caveat
 from dnslb.model.dns.records import RRsetKey, ZoneReading
-from dnslb.model.names import marker_name
+from dnslb.model.names import marker_name, plain_name
 from dnslb.net.clock import Clock
 from dnslb.net.http.client import ClientResponse
 from dnslb.providers.common import http_api
@@ -189,6 +190,10 @@ def _wanted(edit: RRsetEdit) -> list[RecordSet]:
     return [RecordSet(*edit.key, edit.ttl, values)] if values else []
 
 
+def _describe(zone: Candidate) -> str:
+    return f"{zone.name} ({zone.id}, {'private' if zone.is_private else 'public'})"
+
+
 class Route53Provider(HostedProvider):
     """The DNS provider for Amazon Route 53."""
 
@@ -196,6 +201,11 @@ class Route53Provider(HostedProvider):
         super().__init__(api, owner_id, AVERAGE_LIMIT, clock=clock)
         self._route53 = api
         self._undelegated: dict[str, bool] = {}
+        self._endpoints: Mapping[str, Collection[str]] = {}
+
+    def configure(self, loadbalancers: Iterable[LoadBalancer]) -> None:
+        """Note each name's configured addresses, which help to choose among its zones."""
+        self._endpoints = {plain_name(lb.name): lb.addresses for lb in loadbalancers}
 
     async def find_zone(self, name: str) -> str | None:
         api, longest = self._route53, await super().find_zone(name)
@@ -209,8 +219,17 @@ class Route53Provider(HostedProvider):
             for one in around.values()
         ]
         chosen = await self._chooser.choose(
-            name, zones, lambda one: api.records_to_choose(around[one.id], name)
+            name,
+            zones,
+            lambda one: api.records_to_choose(around[one.id], name),
+            self._endpoints.get(name, ()),
         )
+        if len({one.name for one in chosen}) > 1:
+            raise ProviderRefusal(
+                "this name has records in several hosted zones, and its endpoints do not show "
+                f"which one dnslb should update: {', '.join(sorted(map(_describe, chosen)))}; list "
+                "only that zone in route53-zones"
+            )
         return (await api.hosted_zone(chosen[0].name, {one.id for one in chosen})).name
 
     async def read(
@@ -240,6 +259,15 @@ class Route53Provider(HostedProvider):
             "query in route53-zones",
         )
         return replace(reading, blockers={**block_names(names, undelegated), **reading.blockers})
+
+    async def caveat(self, zone: str) -> Caveat | None:
+        """Return a notice if the zone is private."""
+        if not (used := await self._route53.hosted_zone(zone)).is_private:
+            return None
+        return Caveat(
+            f"dnslb uses the private hosted zone {used.id}, so only clients in its VPCs get a "
+            "failover; to use another zone, list it in route53-zones"
+        )
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
         """Test the IAM permission to update ``names`` and the marker, without changing a record."""

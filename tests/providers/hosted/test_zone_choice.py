@@ -9,6 +9,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import Takeover
 from dnslb.providers.common import marker
 from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, rrset, write
+from tests.decide.world import balancer
 from tests.doubles.hosted.api import Fault
 from tests.doubles.route53_moto import error
 from tests.providers.route53.harness import MARKER, Route53Bench, bench
@@ -43,7 +44,6 @@ def nested(bench: Route53Bench, kind: str, *holders: str) -> dict[str, str]:
         ("undelegated", (EU,), EU, True),
         ("private", (ZONE,), ZONE, False),
         ("private", (), EU, False),
-        ("private", (ZONE, EU), EU, False),
         ("delegated", (ZONE,), EU, False),
     ],
 )
@@ -53,6 +53,40 @@ async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
     nested(bench, kind, *holders)
     assert await bench.provider.find_zone(NAME) == expected
     assert bool((await bench.provider.read(expected, frozenset({NAME}))).blockers) == is_reported
+
+
+@pytest.mark.parametrize(
+    ("public", "private", "expected"),
+    [
+        ("192.0.2.1", "10.0.0.1", ZONE),
+        ("198.51.100.1", "192.0.2.2", EU),
+        ("192.0.2.1", "192.0.2.2", None),
+        ("198.51.100.1", "10.0.0.1", None),
+    ],
+)
+async def test_of_two_zones_with_records_the_one_with_the_endpoints_wins_or_neither(
+    bench: Route53Bench, public: str, private: str, expected: str | None
+) -> None:
+    ids = nested(bench, "private")
+    add(bench, ids[ZONE], NAME, value=public)
+    add(bench, ids[EU], NAME, value=private)
+    bench.provider.configure([balancer(NAME, "tcp://192.0.2.1:80", "tcp://192.0.2.2:80")])
+    if expected is None:
+        with pytest.raises(ProviderRefusal, match=rf"{ids[EU]}, private.*route53-zones"):
+            await bench.provider.find_zone(NAME)
+        bench.restart({ZONE: ids[ZONE]})
+    zone = await bench.provider.find_zone(NAME)
+    assert zone == (expected or ZONE)
+    assert (await bench.provider.caveat(zone) is not None) == (zone == EU)
+
+
+async def test_managed_name_stays_in_a_private_zone_without_its_endpoints(
+    bench: Route53Bench,
+) -> None:
+    add(bench, nested(bench, "private", ZONE)[EU], NAME, value="10.0.0.1")
+    bench.provider.configure([balancer(NAME, "tcp://192.0.2.1:80")])
+    await bench.provider.read(EU, frozenset({NAME}))
+    assert await bench.provider.find_zone(NAME) == EU
 
 
 async def test_large_zone_is_searched_by_name(
