@@ -148,6 +148,12 @@ class Kind(StrEnum):
     LONG_TTL = Entry("long-ttl", "long TTL", INFO, "name",
         "Clients may use a failed address for [as long as the TTL](../failover-time.md).",
         "Set a shorter `ttl`.")
+    LEADER_LACKS_NAME = Entry("leader-lacks-name", "name missing on the leader", CRITICAL, "other",
+        "The leader's configuration lacks a name of the [active "
+        "one](../guides/high-availability.md#change-the-configuration), so that name has no "
+        "failover.",
+        "Give all voters the same configuration, and reload them.",
+        stops_failover=True, steps="compare-configuration")
     RELEASED = Entry("released", "removed from the configuration", WARNING, "name",
         "A name is no longer configured; its records stay in DNS without failover.",
         "Restore the name, or run `dnslbctl release NAME`, with `--delete` to remove the records.",

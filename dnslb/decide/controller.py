@@ -139,7 +139,13 @@ class Controller:
             zones, store, self._writer, self._relocation, self._balancers, log, self._stop_if_fenced
         )
         self._status = StatusBuilder(
-            self._agents, zones, store, self._writer.queue, self._history, self._check_detector
+            self._agents,
+            zones,
+            store,
+            self._writer.queue,
+            self._history,
+            self._check_detector,
+            self._writer.active_configuration,
         )
         self._lease: Lease | None = None
         self._fenced_out: FencedOutLease | None = None

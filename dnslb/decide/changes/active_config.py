@@ -234,6 +234,12 @@ class ActiveConfiguration:
         newest = self.due or self._stored
         return newest if self._digest and newest.digest else None
 
+    @property
+    def lacking(self) -> ConfigDigests | None:
+        """The active configuration, if this instance leads with a different one."""
+        active = self.current if self._last_basis else None
+        return active if active is not None and active.digest != self._digest else None
+
     def differs(self, name: str) -> bool:
         """Return whether the active configuration of this load balancer differs from ours."""
         active = self.current
@@ -263,6 +269,9 @@ class ActiveConfiguration:
             **{name: one for name, one in base.prints.items() if name not in names},
             **{name: self._local_digests[name] for name in names & self._local_digests.keys()},
         }
-        return ConfigDigests(
-            self._digest if digests == self._local_digests else base.digest, digests
-        )
+        if digests == self._local_digests:
+            return ConfigDigests(self._digest, digests)
+        if digests == base.prints:
+            return base
+        # No member has this mixture of two configurations, so none may be preferred for having it.
+        return ConfigDigests(_digest(base.digest, self._digest).hex(), digests)

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from dnslb.decide.changes.active_config import ActiveConfiguration
 from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
 from dnslb.decide.health.votes import AgentTracker, VoteCount
@@ -18,7 +19,11 @@ from dnslb.decide.status.agent_views import agent_views
 from dnslb.decide.status.alert_list import AlertList
 from dnslb.decide.status.alerts.agents import agent_alerts, startup_gate_alerts
 from dnslb.decide.status.alerts.balancers import site_alerts
-from dnslb.decide.status.alerts.changes import released_name_alerts, reverted_drift_alerts
+from dnslb.decide.status.alerts.changes import (
+    leader_lacks_names_alert,
+    released_name_alerts,
+    reverted_drift_alerts,
+)
 from dnslb.decide.status.alerts.instance import (
     fenced_out_alert,
     read_only_alerts,
@@ -97,7 +102,9 @@ class StatusBuilder:
         queue: PlanQueue,
         history: ChangeHistory,
         detector: CheckDetector,
+        active_config: ActiveConfiguration,
     ) -> None:
+        self._active_config = active_config
         self._detector = detector
         self._agents = agents
         self._zones = zones
@@ -322,10 +329,20 @@ class StatusBuilder:
             alerts.append(fenced_out_alert(fenced_out.why))
         if context.lease is not None or settings.dry_run:
             # A follower cannot tell: the leader may have a name that its own configuration lacks.
-            alerts += released_name_alerts(self._released, operator, self._zones)
+            alerts += self._unconfigured_name_alerts()
         held = self._queue.held
         alerts += reverted_drift_alerts(self._reverted_edits, held, settings, now)
         alerts += override_and_pause_alerts(operator, settings, now)
+        return alerts
+
+    def _unconfigured_name_alerts(self) -> list[StatusAlert]:
+        """Return the alerts for owned names that this leader's configuration does not have."""
+        active = self._active_config.lacking
+        wanted = () if active is None else active.prints
+        removed = (name for name in self._released if name not in wanted)
+        alerts = released_name_alerts(removed, self._store.operator, self._zones)
+        if lacking := [name for name in self._released if name in wanted]:
+            alerts.append(leader_lacks_names_alert(lacking))
         return alerts
 
     def _update_balancers(

@@ -64,6 +64,30 @@ def test_config_differences_of_a_new_leader_are_held() -> None:
     assert change.cause == "configuration"
 
 
+@pytest.mark.parametrize("end", ["reload", "agreement", "release"])
+def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(end: str) -> None:
+    """Rule 3.5 of `safety.md`."""
+    api = balancer("api.example.org", A, B)
+    world = heir(ruled(lb(A, B), api), lb(A, B))
+    [row] = world.status.attention
+    assert (row.severity, row.kind) == ("critical", "leader-lacks-name")
+    assert row.sentence.startswith("api.example.org is in the cluster's active configuration but")
+    if end == "reload":
+        reload(world, lb(A, B), api, digest="old")
+    elif end == "agreement":
+        world.feed(MemberConfigsCompared("new"))
+    else:
+        assert world.command("release", api.name).ok
+    assert world.kinds() == (["released"] if end == "agreement" else [])
+
+
+def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
+    world = ruled(lb(A, B), balancer("api.example.org", A, B))
+    world.hold_commits = True
+    reload(world, lb(A, B), digest="new")
+    assert [(row.severity, row.kind) for row in world.status.attention] == [("warning", "released")]
+
+
 def test_failover_continues_while_a_config_change_is_held() -> None:
     """Rule 3.5 of `safety.md`."""
     world = heir(ruled(lb(A, B, C)), lb(A, B, D, ttl=300))
@@ -251,7 +275,7 @@ def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     assert world.dns(WWW) == (A, B, C)
     assert world.dns(other) == (A,)
     assert world.dns("new.example.org") == (D,)
-    assert world.state.checkpoint.precedent.digest == "old"
+    assert world.state.checkpoint.precedent.digest not in ("", "old", "new", "newer")
     assert world.command("approve", *world.held()).ok
     assert world.dns(WWW) == (A, B)
     assert world.state.checkpoint.precedent.digest == "newer"
@@ -266,7 +290,7 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
     assert answer.ok
     assert answer.sentence == f"approved the configuration of {WWW}"
     assert (world.dns(WWW), world.dns(other)) == ((A,), (A, B))
-    assert world.state.checkpoint.precedent.digest == "old"
+    assert world.state.checkpoint.precedent.digest not in ("", "old", "new"), "no member has it"
     # A member with the old file needs approval to revert that.
     again = heir(world, lb(A, B), balancer(other, A, B), digest="old")
     assert (again.dns(WWW), again.dns(other)) == ((A,), (A, B))
@@ -313,7 +337,7 @@ def test_name_missing_from_the_config_of_a_new_leader_is_released() -> None:
     other = "api.example.org"
     world = heir(ruled(lb(A), balancer(other, B)), lb(A))
     assert world.dns(other) == (B,)
-    assert world.kinds() == ["released"]
+    assert (world.status.released, world.kinds()) == ((other,), ["leader-lacks-name"])
 
 
 def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> None:

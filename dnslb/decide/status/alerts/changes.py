@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from dnslb.api import legacy_text
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.text import join_limited
+from dnslb.api.text import is_or_are, join_limited
 from dnslb.decide.changes import reasons
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.status.explanations import (
@@ -105,6 +105,19 @@ def _describe_effect(change: ChangeView) -> str:
         if addresses
     ]
     return " and ".join(parts) or f"set the TTL to {change.ttl}"
+
+
+def leader_lacks_names_alert(names: Sequence[str]) -> StatusAlert:
+    """Return the alert for names of the active configuration that the leader does not check."""
+    text = (
+        f"{join_limited(names)} {is_or_are(names)} in the cluster's active configuration but not "
+        "in the leader's, so failed addresses stay in DNS"
+    )
+    step = (
+        "give all Raft voters the same configuration and reload them; if the removal is intended "
+        "and a voter is down, run dnslbctl release NAME"
+    )
+    return StatusAlert.new("critical", Kind.LEADER_LACKS_NAME, "configuration", text, step)
 
 
 def released_name_alerts(
