@@ -123,6 +123,10 @@ class Coordinator:
         """Whether this instance would take the lease and write if it were handed over now."""
         return True
 
+    def was_named_leader(self, term: int) -> bool:
+        """Return whether an operator chose this instance by name as the leader of ``term``."""
+        return False
+
     async def stamp(self, age_s: float, timeout_s: float, local: Operations) -> Stamp | None:
         """Stamp a command where it will run: on ``local`` or on the leader.
 

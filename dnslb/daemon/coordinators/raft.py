@@ -166,6 +166,9 @@ class RaftCoordinator(Coordinator):
     def could_lead(self) -> bool:
         return not self._member.watch.is_taken
 
+    def was_named_leader(self, term: int) -> bool:
+        return self._member.elector.named_term == term
+
     async def stamp(self, age_s: float, timeout_s: float, local: Operations) -> Stamp | None:
         return await self._member.router.stamp(age_s, timeout_s)
 

@@ -78,6 +78,8 @@ class RaftElector:
         self._transfer_lock = trio.Lock()
         self.interruptions = 0
         """How often the lease was lost, or a leadership transfer was begun."""
+        self.named_term = -1
+        """The last term for which an operator named this member as the leader."""
 
     @property
     def steady_lease(self) -> Lease | None:

@@ -51,6 +51,7 @@ from dnslb.election.raft.peers.forwarding import LeaderForwarding
 from dnslb.election.raft.peers.peer_clocks import CLOCK
 from dnslb.election.raft.peers.peer_queries import (
     LOCAL_QUERY_PATHS,
+    NAMED,
     PROBE,
     REVISION,
     OwnAlerts,
@@ -217,7 +218,9 @@ class RaftElection:
             owner_id=options.owner_id,
             nonce=nonce,
             note=note,
-            rank_successors=lambda: rank_successors(node, self.status.poller),
+            rank_successors=lambda: rank_successors(
+                node, self.status.poller, self._with_active_config()
+            ),
         )
         self._membership = membership = MembershipChanges(node)
         self.forwarding = forwarding = LeaderForwarding(node, self, note)
@@ -252,6 +255,13 @@ class RaftElection:
         self._active_configuration = RaftConfiguration()
         self.voters: tuple[str, ...] = ()
         self._update_voters()
+
+    def _with_active_config(self) -> set[str]:
+        """Return the connected members that have the active configuration."""
+        active = self.machine.state.checkpoint.precedent.digest
+        return {
+            peer for peer, digest in self.status.members.peer_digests().items() if digest == active
+        }
 
     def close(self) -> None:
         """Close the database and unlock the state directory."""
@@ -419,6 +429,9 @@ class RaftElection:
             return await self.router.answer_stamp_query(parameters)
         if path == REVISION:
             return self.router.answer_revision_query(parameters)
+        if path == NAMED:
+            self.elector.named_term = int(parameters["term"])
+            return b""
         if path == CLOCK:
             return self.status.clocks.answer()
         if path == PROBE:

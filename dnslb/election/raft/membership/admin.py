@@ -20,6 +20,7 @@ from dnslb.election.raft.membership.removals import RemovalNotices
 from dnslb.election.raft.network.handshake import ProbeFailed
 from dnslb.election.raft.node import RaftNode, await_outcome
 from dnslb.election.raft.peers.forwarding import LeaderForwarding
+from dnslb.election.raft.peers.peer_queries import NAMED
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader
 from dnslb.model.election.cluster import ClusterCommand, ClusterReply, Role
 from dnslb.net.clock import mono_s
@@ -599,7 +600,10 @@ class RaftCommands:
             if known.suffrage != "voter":
                 raise CommandRefused(f"{target} is not a voter, so it cannot become the leader.")
         if target == member.id:
+            self.elector.named_term = member.term
             return self._leader_reply(member.id, member.term)
+        if target is not None:
+            self.forwarding.notify(target, NAMED, {"term": str(member.term + 1)})
         successor, term = await self.elector.hand_over(target)
         text = f"leadership transferred to {successor} (term {term}), by {command.by}"
         self.note("transfer", text, by=command.by, term=term)

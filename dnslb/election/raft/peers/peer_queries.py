@@ -32,7 +32,9 @@ FEATURES = "own-features"
 """The path of the query for the optional messages that a member understands."""
 REVISION = "own-revision"
 """The path of the query for the revision of the operator state that a member had some time ago."""
-LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES, CLOCK, REVISION))
+NAMED = "named-leader"
+"""The path of the notice that an operator has named the receiver as the leader of a term."""
+LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES, CLOCK, REVISION, NAMED))
 ASK_EVERY_S = 5.0
 SHOWN_MAX = 3
 

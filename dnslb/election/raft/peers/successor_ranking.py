@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.peer_queries import PeerPoller
 from dnslb.model.election.successor_probe_messages import PROVIDER_UNREACHABLE
 
 
-async def rank_successors(node: RaftNode, poller: PeerPoller) -> list[str]:
+async def rank_successors(
+    node: RaftNode, poller: PeerPoller, with_active_config: Container[str]
+) -> list[str]:
     """Return the other connected voters, with the best successor first.
 
     A member that can write DNS beats one that reports an unreachable provider or a critical fault
-    of its own. Next, a member that responds now beats one that does not. Then the longer log wins.
+    of its own. Next, a member that responds now beats one that does not, and then one that has
+    the active configuration. Last, the longer log wins.
     """
     member = node.member
     voters = member.configuration.voters & node.transport.peers
@@ -20,11 +25,12 @@ async def rank_successors(node: RaftNode, poller: PeerPoller) -> list[str]:
     # The regular poll is too slow for a member that handed over a moment ago.
     responded = await poller.refresh_alerts(voters, 2 * member.settings.timings.heartbeat_s)
 
-    def rank(voter: str) -> tuple[bool, bool, int, str]:
+    def rank(voter: str) -> tuple[bool, bool, bool, int, str]:
         is_impaired = any(
             alert.kind == PROVIDER_UNREACHABLE or alert.severity == "critical"
             for alert in poller.alerts.get(voter, ())
         )
-        return not is_impaired, voter in responded, member.match_of(voter), voter
+        is_current = voter in with_active_config
+        return not is_impaired, voter in responded, is_current, member.match_of(voter), voter
 
     return sorted(voters, key=rank, reverse=True)

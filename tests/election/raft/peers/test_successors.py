@@ -8,6 +8,7 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.model.state.stored_state import ActivateConfig, ConfigDigests
 from dnslb.model.views.status import Severity
 from tests.election.raft.daemons import raft_cluster
 
@@ -38,6 +39,34 @@ async def test_transfer_avoids_a_member_that_has_just_reported_a_fault(
         else:
             await a.raft("remove_server", "a", "0")
         assert (await made.wait_lease(but="a")).name == healthy
+
+
+@pytest.mark.parametrize(("current", "outdated"), ["bc", "cb"])
+@pytest.mark.parametrize("is_impaired", [False, True])
+async def test_transfer_prefers_a_working_member_with_the_active_configuration(
+    autojump_clock: Clock, tmp_path: Path, current: str, outdated: str, is_impaired: bool
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        for name, daemon in made.daemons.items():
+            daemon.member.announce_config_digest("old" if name == outdated else "new")
+        await a.member.store.propose((ActivateConfig(ConfigDigests("new")),))
+        if is_impaired:
+            alerts = made.daemons[current].member.own_alerts
+            alerts.put("warning", "provider-unreachable", current, "", "")
+        await trio.sleep(1)
+        await a.member.elector.leave()
+        assert (await made.wait_lease(but="a")).name == (outdated if is_impaired else current)
+
+
+@pytest.mark.parametrize("named", ["a", "b", None])
+async def test_leader_knows_whether_an_operator_named_it(
+    autojump_clock: Clock, tmp_path: Path, named: str | None
+) -> None:
+    async with raft_cluster(tmp_path, "b") as (made, a):
+        command = ("leadership_transfer_to_server", named, f"{named}:1")
+        await a.raft(*(command if named else ("leadership_transfer",)))
+        leader = (await made.wait_lease(but="" if named == "a" else "a")).member
+        assert (leader.elector.named_term == leader.node.member.term) == (named is not None)
 
 
 async def test_impaired_member_takes_over_if_no_other_is_connected(
