@@ -6,9 +6,9 @@ The agents' votes are used as recorded, so changing health check settings (`inte
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 from typing import NamedTuple
 
 from dnslb.decide.events_and_actions import (
@@ -31,6 +31,7 @@ from dnslb.journal.codec.line_format import (
     LogEntryLine,
     SnapshotEndLine,
 )
+from dnslb.journal.codec.redaction import redact_monitors
 from dnslb.journal.failed_writes import FailedWrites
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import files_since, read_lines
@@ -41,6 +42,7 @@ from dnslb.journal.what_if.simulated_controller import (
     with_arrival_time,
 )
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Plan
 from dnslb.model.election.lease import Lease
 from dnslb.model.state.decision_settings import Settings
@@ -74,8 +76,36 @@ class WhatIfResult(NamedTuple):
         return any(one.began_wall < wall < one.ended_wall for one in self.absences)
 
 
+def _recorded_indexes(monitors: MonitorList, recorded: MonitorList) -> list[int | None]:
+    """Return for each of ``monitors`` the index of the recorded check whose votes it gets, or None.
+
+    That is the identical check. If a setting has changed, it is the most similar check of the same
+    URL. Virtual hosts share a URL, so it must have the same Host header, or else the same published
+    name, or else be the only one.
+    """
+    monitors, recorded = redact_monitors(monitors), redact_monitors(recorded)
+    similar: defaultdict[object, list[int]] = defaultdict(list)
+    for i, one in enumerate(recorded.monitors):
+        for key in ((one.url, one.host_header), (one.url, recorded.names_of(i)[:1]), one.url):
+            similar[key].append(i)
+
+    def find(index: int, one: Monitor) -> int | None:
+        if (same := recorded.index_of.get(one)) is not None:
+            return same
+        name, of_url = monitors.names_of(index)[:1], similar[one.url]
+        found = similar[one.url, one.host_header] or (similar[one.url, name] if name else [])
+        found = found or (of_url if len(of_url) == 1 else [])
+        return max(found, key=lambda i: _equal_fields(one, recorded.monitors[i]), default=None)
+
+    return [find(index, one) for index, one in enumerate(monitors.monitors)]
+
+
+def _equal_fields(one: Monitor, other: Monitor) -> int:
+    return sum(getattr(one, field.name) == getattr(other, field.name) for field in fields(Monitor))
+
+
 class VoteMapper:
-    """Maps a report's votes onto another monitor list by matching the monitors' URLs."""
+    """Maps a report's votes onto another monitor list; see `_recorded_indexes`."""
 
     def __init__(self, monitors: MonitorList) -> None:
         self.monitors = monitors
@@ -90,14 +120,13 @@ class VoteMapper:
     def __call__(self, report: Report) -> Report:
         if report.monitors is not self._report_monitors:
             self._report_monitors = report.monitors
-            theirs = {monitor.url: i for i, monitor in enumerate(report.monitors.monitors)}
-            found = [theirs.get(monitor.url) for monitor in self.monitors.monitors]
+            found = _recorded_indexes(self.monitors, report.monitors)
             self._report_indexes = None if found == [*range(len(report.monitors))] else found
         if self._report_indexes is None:
             return replace(report, monitors=self.monitors)
         votes = bytes(UNKNOWN if i is None else report.votes[i] for i in self._report_indexes)
-        places = {old: new for new, old in enumerate(self._report_indexes) if old is not None}
-        reasons = {places[i]: one for i, one in report.reasons.items() if i in places}
+        pairs = enumerate(self._report_indexes)
+        reasons = {new: report.reasons[old] for new, old in pairs if old in report.reasons}
         return replace(report, monitors=self.monitors, votes=votes, reasons=reasons)
 
 

@@ -6,13 +6,18 @@ import random
 
 import pytest
 
+from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.errors import HistoryUnavailable
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.what_if.config import simulate_what_if
 from dnslb.journal.what_if.diff import ChangeComparison, compare
 from dnslb.journal.what_if.simulated_controller import SimulatedChange
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Change, RRset, RRsetKey
 from dnslb.model.views.status import ChangeView
+from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import Pair, record
 
@@ -50,6 +55,48 @@ def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
         rows = compared(tmp_path / member, pair.leader.settings)
         assert len(rows) > 10
         assert [row for row in rows if row.later_s is None] == []
+
+
+def with_header(name):
+    return {"http": HttpOptions(headers=(("X-Key", SourcedValue(f"env:{name}", "secret")),))}
+
+
+@pytest.mark.parametrize("broken", NAMES[:2])
+@pytest.mark.parametrize(
+    ("own", "changed"),
+    [
+        (lambda name: {"host_header": name}, {}),
+        (lambda name: {"host_header": name}, {"interval_s": 5.0}),
+        (lambda name: {"host_header": name}, {"host_header": "new.example.org", "rise": 3}),
+        (lambda name: {"expect": (200, 200 + NAMES.index(name))}, {"interval_s": 5.0}),
+        (with_header, {}),
+        (with_header, {"interval_s": 5.0}),
+    ],
+    ids=["host", "host, interval", "new host", "expect", "secret", "secret, interval"],
+)
+def test_checks_that_share_a_url_keep_their_own_votes(tmp_path, broken, own, changed) -> None:
+    """One name fails on one server; ``changed`` is what the replay changes in that name's check."""
+    hosts = ("192.0.2.1", "192.0.2.2")
+
+    def configured(changes):
+        def checks(name):
+            options = own(name) | (changes if name == broken else {})
+            return (Endpoint(Monitor("http", host, 80, "/", **options), host) for host in hosts)
+
+        return settings(*(balancer(name, *checks(name)) for name in NAMES[:2]))
+
+    world = World(configured({}))
+    record(world, tmp_path, "0").start()
+    world.vote_all("up")
+    world.wait(30)
+    monitors, failed = world.status.monitors, world.settings.by_name[broken].endpoints[0].monitor
+    votes = bytes(DOWN if one == failed else UP for one in monitors.monitors)
+    for agent in world.settings.agents:
+        world.feed(ReportArrived(Report(agent, monitors, votes, world.now.mono, world.now.wall)))
+    world.wait(5, keep_fresh=False)
+    rows = compared(tmp_path, configured(changed))
+    assert [(row.key.name, row.after) for row in rows if row.before] == [(broken, hosts[1:])]
+    assert [row for row in rows if row.later_s is None] == []
 
 
 def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
