@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from dnslb.api.alert_kinds import Kind
@@ -26,7 +26,7 @@ from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
-from dnslb.model.views.status import NO_FACTS, StatusAlert
+from dnslb.model.views.status import NO_FACTS, LoadBalancerView, StatusAlert
 
 
 @dataclass(slots=True)
@@ -86,21 +86,27 @@ class BlockedFailoverAlerts:
         self, blocked: BlockedFailover, zone: ZoneState | None, held: Sequence[HeldChange]
     ) -> Iterator[StatusAlert]:
         """Yield the alerts that could explain the blocked failover, the most fundamental first."""
-        name, settings, now = blocked.name, self.context.settings, self.context.now
+        name, settings = blocked.name, self.context.settings
         provider = settings.provider_of(name)
         if blocked.stage == "name-server" and zone is not None:
             yield from propagation_alerts(zone, provider.kind, outdated_only=True)
         unseen = settings.by_name[name].visits.unseen.intersection(blocked.addresses)
         if unseen and (problem := self.detection_problems.get(name)):
             yield check_detection_alert(name, *describe_detection_problem(name, problem))
-        if blocked.stage in ("name-server", "unknown") or self._lacks_alternative(blocked):
-            return
+        if blocked.stage in ("provider", "all-published") and not self._lacks_alternative(blocked):
+            yield from self._write_obstacles(name, zone, held)
+
+    def _write_obstacles(
+        self, name: str, zone: ZoneState | None, held: Sequence[HeldChange]
+    ) -> Iterator[StatusAlert]:
+        """Yield the alerts that could explain why the provider does not have a name's update."""
+        settings, now = self.context.settings, self.context.now
         if self.store_error is not None:
             yield state_store_alert(self.store_error)
         if zone is None and (failure := self.zones.failing_lookups().get(name)):
             yield from zone_lookup_alerts({name: failure}, settings, now)
         if zone is not None and (not zone.refused_names or name in zone.refused_names):
-            yield from zone_failure_alerts(zone, provider.name, now)
+            yield from zone_failure_alerts(zone, settings.provider_of(name).name, now)
         waiting = (one for one in held if one.dropped_by is None and one.kind != "return")
         yield from held_change_alerts(waiting, settings)
         if zone is not None and (plan := self.queue.plans.get(zone.name)):
@@ -110,30 +116,40 @@ class BlockedFailoverAlerts:
 
     def _describe_state(self, blocked: BlockedFailover, zone: ZoneState | None) -> str:
         """Describe what the failover waits for, if no other alert does."""
-        balancer = self.context.balancers[blocked.name]
-        view = balancer.view
-        if wait := describe_gate(self.context.gate, self.context.settings):
-            return wait
-        if self.awaits_anchors and not balancer.unknown.isdisjoint(blocked.addresses):
-            return "a failure counts only once the agents have checked the anchors again"
-        if view is not None and self._lacks_alternative(blocked) and not view.unserved:
-            others = balancer.unknown.difference(blocked.addresses)
-            for one in (e for e in view.endpoints if e.endpoint.address in others):
-                if one.verdict.state == "unknown" or one.settles_wall is not None:
-                    return f"{one.endpoint.address} cannot take over ({one.reason})"
-        if view is not None and blocked.stage == "unknown" and not view.unserved:
-            unknown = (one for one in view.endpoints if one.counts_as == "unknown")
-            return next((one.reason for one in unknown), view.sentence)
-        failed, desired = set(blocked.addresses), set(balancer.desired.addresses)
-        is_kept = failed >= desired if blocked.stage == "all-published" else failed & desired
-        if view is not None and (view.unserved or is_kept):
-            return view.sentence
+        gate = describe_gate(self.context.gate, self.context.settings)
+        if why := gate or self._describe_selection(blocked):
+            return why
         if zone is None or not zone.is_current:
             return "dnslb has not been able to read the zone yet"
         if zone.outstanding:
             return "the provider has not responded to the update yet"
         why = describe_block(zone, self.context.settings)
         return why or "dnslb knows no reason for this; report it as a bug"
+
+    def _describe_selection(self, blocked: BlockedFailover) -> str | None:
+        """Describe why dnslb does not want to replace the addresses, or return None if it does."""
+        balancer, failed = self.context.balancers[blocked.name], set(blocked.addresses)
+        if self.awaits_anchors and failed & balancer.unknown:
+            return "a failure counts only once the agents have checked the anchors again"
+        if (view := balancer.view) is None or view.unserved:
+            return None if view is None else view.sentence
+        if blocked.stage == "unknown":
+            unknown = (one for one in view.endpoints if one.counts_as == "unknown")
+            return next((one.reason for one in unknown), view.sentence)
+        if blocked.stage != "all-published":
+            return None if failed.isdisjoint(view.desired) else view.sentence
+        if not failed.issuperset(view.desired):
+            return None
+        return _describe_unknown_alternative(view, balancer.unknown - failed) or view.sentence
+
+
+def _describe_unknown_alternative(view: LoadBalancerView, unknown: Collection[str]) -> str | None:
+    """Say why one of the ``unknown`` addresses does not count as healthy."""
+    for one in view.endpoints:
+        is_open = one.verdict.state == "unknown" or one.settles_wall is not None
+        if is_open and one.endpoint.address in unknown:
+            return f"{one.endpoint.address} cannot take over ({one.reason})"
+    return None
 
 
 def _describe_problem(blocked: BlockedFailover) -> str:

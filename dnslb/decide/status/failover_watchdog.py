@@ -174,12 +174,13 @@ class FailoverWatchdog:
     ) -> list[BlockedFailover]:
         """Advance a name's timers, starting new ones at ``since``, and return what is overdue."""
         published, mono = self._published(lb), context.now.mono
+        balancer, zone = context.balancers[lb.name], self._zone_of(lb)
         # A name without any endpoint is unknown too, if it has addresses in DNS.
         is_unknown = health.unknown or (not lb.endpoints and (lb.removed or published))
         timers.unknown = _start(timers.unknown, since) if is_unknown and not health.known else None
         timers.alternative = _start(timers.alternative, since) if health.healthy else None
         unwanted = self._not_kept_by_operator(lb, health, published, context)
-        failing = self._to_withdraw(context.balancers[lb.name], health, unwanted, mono)
+        failing = self._to_withdraw(balancer, health, unwanted, mono)
         timers.failing = {address: timers.failing.get(address, since) for address in failing}
         # A write that may have added a healthy address is no proof that clients get one.
         current = tuple(filter(published.get, published)) or tuple(published)
@@ -188,20 +189,21 @@ class FailoverWatchdog:
 
         if timers.unknown is not None and self._has_passed(timers.unknown + _unknown_s(lb), mono):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown or published))]
-        if overdue := self._overdue(context.balancers[lb.name], health, timers, mono):
+        if overdue := self._overdue(balancer, health, timers, mono):
             return [BlockedFailover(lb.name, "provider", overdue, all(map(published.get, overdue)))]
-        view, zone = context.balancers[lb.name].view, self._zone_of(lb)
-        has_all_down_alert = view is not None and view.state == "down"
-        if timers.all_published is not None and not has_all_down_alert:
-            read_mono = -math.inf if zone is None else zone.read_after_mono
-            start_mono = max(timers.all_published + lb.policy.down_after_s, read_mono)
-            if self._has_passed(start_mono + WITHDRAWAL_S_MAX, mono):
-                return [BlockedFailover(lb.name, "all-published", current, published[current[0]])]
-        served = _served_too_long(lb, zone)
-        stale = tuple(a for a in health.failing if a in served and a not in published)
-        if stale and (health.healthy or (served <= set(stale) and not has_all_down_alert)):
-            return [BlockedFailover(lb.name, "name-server", stale)]
-        return []
+        if self._is_down_too_long(balancer, timers.all_published, mono):
+            return [BlockedFailover(lb.name, "all-published", current, published[current[0]])]
+        stale = _still_served(balancer, zone, health, published)
+        return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
+
+    def _is_down_too_long(self, balancer: Balancer, since: float | None, mono: float) -> bool:
+        """Return whether a name whose published addresses are down ``since`` needs an alert."""
+        if since is None or _has_all_down_alert(balancer):
+            return False
+        zone = self._zone_of(balancer.lb)
+        read_mono = -math.inf if zone is None else zone.read_after_mono
+        start_mono = max(since + balancer.lb.policy.down_after_s, read_mono)
+        return self._has_passed(start_mono + WITHDRAWAL_S_MAX, mono)
 
     def _overdue(
         self, balancer: Balancer, health: _Health, timers: _Timers, mono: float
@@ -367,10 +369,20 @@ def _unknown_s(lb: LoadBalancer) -> float:
     return max(UNKNOWN_S_MAX, UNKNOWN_INTERVALS_MAX * slowest_s)
 
 
-def _served_too_long(lb: LoadBalancer, zone: ZoneState | None) -> set[str]:
-    """Return what the name servers return for a name, if one lags beyond `verify-timeout`."""
+def _has_all_down_alert(balancer: Balancer) -> bool:
+    """Return whether `all-down` is firing, which is the critical alert for a name in that state."""
+    return balancer.view is not None and balancer.view.state == "down"
+
+
+def _still_served(
+    balancer: Balancer, zone: ZoneState | None, health: _Health, published: Collection[str]
+) -> tuple[str, ...]:
+    """Return the withdrawn, failed addresses that a name server has beyond `verify-timeout`."""
     if zone is None or not any(
         lag.overdue and lag.is_fault and not lag.silent for lag in zone.lagging
     ):
-        return set()
-    return {address for key, values in zone.answered if key.name == lb.name for address in values}
+        return ()
+    served = {a for key, values in zone.answered if key.name == balancer.lb.name for a in values}
+    stale = tuple(a for a in health.failing if a in served and a not in published)
+    is_all_down = served.issubset(health.failing) and not _has_all_down_alert(balancer)
+    return stale if health.healthy or is_all_down else ()
