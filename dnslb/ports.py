@@ -335,7 +335,8 @@ class PublishedRecords(Protocol):
     def records(self, name: str) -> tuple[str, Mapping[RRsetKey, tuple[str, ...]]] | None:
         """Return the zone of ``name`` and the addresses in each of its RRsets.
 
-        Returns None if the records are unknown or about to change.
+        An RRset whose addresses were all withdrawn as down is included, and empty. Returns None if
+        the records are unknown or about to change.
         """
 
     def withdrawn_as_down(self) -> Mapping[str, Collection[str]]:

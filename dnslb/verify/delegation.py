@@ -196,7 +196,7 @@ class DelegationChecker:
         """
         if any((server.name or "").lower() in referral.hosts for server in servers):
             return ""
-        key = min(records)
+        key = min(key for key, values in records.items() if values)
         ours = set(records[key])
         if (
             key.rtype == "CNAME"

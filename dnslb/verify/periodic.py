@@ -1,7 +1,8 @@
 """Periodically verifies that the name servers still serve the published records.
 
 A server can lose a zone long after it served it correctly: a secondary expires it when transfers
-fail, a primary fails to load it after a restart, or an old copy is restored.
+fail, a primary fails to load it after a restart, or an old copy is restored. Another tool can also
+put back an address that was withdrawn.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from collections.abc import Mapping
 import trio
 
 from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey
+from dnslb.model.state.decision_settings import WITHDRAWN_CHECK_S
 from dnslb.net.clock import ChangeThrottle, Clock, next_tick
 from dnslb.ports import Alerts, PublishedRecords
 from dnslb.verify.delegation import DelegationChecker
@@ -67,6 +69,25 @@ class PeriodicChecker:
 
     async def run(self) -> None:
         """Query all published names in repeated rounds until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._check_all_names)
+            while True:
+                # A round of all names can take hours, so these few have their own.
+                end_mono = self._clock.now().mono + WITHDRAWN_CHECK_S
+                for name in self._standing.withdrawn_as_down():
+                    nursery.start_soon(self._check_when_settled, name)
+                    await trio.sleep(QUICK_NAME_S_MIN)
+                await trio.sleep_until(end_mono)
+
+    async def _check_when_settled(self, name: str) -> None:
+        """Query a name once its zone has no change under way, or leave it to the next round."""
+        for _ in range(int(WITHDRAWN_CHECK_S / LOOK_S)):
+            if self._standing.records(name) is not None:
+                await self._check_name(name)
+                return
+            await trio.sleep_until(next_tick(LOOK_S))
+
+    async def _check_all_names(self) -> None:
         while True:
             names = self._standing.names()
             if not names:

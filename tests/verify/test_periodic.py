@@ -23,6 +23,7 @@ class Records:
         self.known: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {
             name: {RRsetKey(name, "A"): NEW} for name in names
         }
+        self.withdrawn: dict[str, set[str]] = {}
         self.doubted: list[str] = []
 
     def names(self) -> list[str]:
@@ -32,7 +33,7 @@ class Records:
         return (ZONE, self.known[name]) if name in self.known else None
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
-        return {}
+        return self.withdrawn
 
     def report_mismatch(self, zone: str) -> None:
         self.doubted.append(zone)
@@ -168,3 +169,34 @@ async def test_query_rate_is_limited_for_many_names(
     await trio.sleep(100)
     assert abs(stage.servers.asked[NS1] - before - 100 / NAME_S_MIN) <= 2
     assert stage.told == []
+
+
+@pytest.mark.parametrize("rtype", ["A", "AAAA"])
+async def test_restored_address_is_noticed_within_20_s_among_many_names(
+    stage: Stage, standing: Records, autojump_clock: MockClock, rtype: str
+) -> None:
+    names = [*(f"n{i}.{ZONE}" for i in range(1000)), WWW]
+    standing.known = Records(*names).known
+    standing.known[WWW] = {key(): NEW, key(rtype="AAAA"): ()}
+    standing.withdrawn = {WWW: {*OLD, "2001:db8::1"}}
+    stage.servers.hold(NEW, *(RRsetKey(name, "A") for name in names))
+    await trio.sleep(41)
+    assert standing.doubted == []
+    stage.servers.hold(OLD + NEW if rtype == "A" else ("2001:db8::1",), key(rtype=rtype))
+    await trio.sleep(22)
+    assert standing.doubted == [ZONE]
+    assert [answer for answer, _ in stage.told[-1].answered] == [key(rtype=rtype)]
+    stage.servers.hold(NEW if rtype == "A" else (), key(rtype=rtype))
+    await trio.sleep(5)
+    assert stage.lagging == ()
+
+
+async def test_check_for_a_restored_address_is_not_skipped_during_a_write(
+    stage: Stage, standing: Records, autojump_clock: MockClock
+) -> None:
+    standing.known, standing.withdrawn = {}, {WWW: set(OLD)}
+    stage.servers.hold(OLD)
+    await trio.sleep(22)
+    standing.known = Records(WWW).known
+    await trio.sleep(2)
+    assert standing.doubted == [ZONE]

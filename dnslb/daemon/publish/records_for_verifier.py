@@ -53,13 +53,15 @@ class StatusPublishedRecords:
         for address in view.published or ():
             key = RRsetKey(name, rtype_of(address))
             found[key] = (*found.get(key, ()), address)
+        # A name without any record is left out, because a wildcard may answer for it.
+        for address in view.withdrawn_as_down if found else ():
+            found.setdefault(RRsetKey(name, rtype_of(address)), ())
         return plain_name(zone.name), found
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
         found: dict[str, set[str]] = {}
         for view in self._status.value.loadbalancers.values() if self._leads() else ():
-            left = {one.address for one in view.down_addresses}.difference(view.published or ())
-            if left:
+            if left := view.withdrawn_as_down:
                 found[plain_name(view.name)] = left
         return found
 

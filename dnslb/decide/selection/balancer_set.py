@@ -166,6 +166,8 @@ class BalancerSet:
             healthy = balancer.healthy
             balancer.view = self._evaluate_one(balancer, now, reads_zones)
             has_healthy_changed |= balancer.healthy != healthy
+            has_withdrawn = reads_zones and bool(balancer.view.withdrawn_as_down)
+            self._zones.note_withdrawn(balancer.lb.name, has_withdrawn=has_withdrawn)
             yield
         self._listener.on_pass_ended(has_healthy_changed, now)
         return names

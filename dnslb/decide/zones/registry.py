@@ -27,7 +27,7 @@ from dnslb.model.dns.writable_rrsets import failover_rrsets
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import covering_scopes
-from dnslb.model.state.decision_settings import NO_PROVIDER, Settings
+from dnslb.model.state.decision_settings import NO_PROVIDER, WITHDRAWN_CHECK_S, Settings
 
 _UNSERVED_RETRY_S = 30.0
 """How often to repeat the lookup for a name whose zone does not exist."""
@@ -134,6 +134,10 @@ class ZoneRegistry:
         updates.
         """
         self._pauses: frozenset[str] = frozenset()
+        # The names that have an address which is down and not in DNS.
+        self._with_withdrawn: set[str] = set()
+        # Since when each zone has had such a name that the verifier cannot watch.
+        self._watched_mono: dict[str, float] = {}
         self.pacing = RateLimitPacer()
 
     def configure(self, settings: Settings) -> list[str]:
@@ -195,19 +199,38 @@ class ZoneRegistry:
         """End a controller pass by rescheduling the zones that it processed."""
         upload_s = self._settings.upload_interval_s
         for name in self.changed:
-            zone = self.by_name.get(name)
+            zone, since_mono = self.by_name.get(name), self._watched_mono.pop(name, mono)
+            if zone is not None and self._must_watch(zone):
+                self._watched_mono[name] = since_mono
             due = zone.next_due(self._read_interval_s(zone), upload_s, mono) if zone else NEVER
             self._due.put(name, due)
         self.changed.clear()
+
+    def note_withdrawn(self, name: str, *, has_withdrawn: bool) -> None:
+        """Record whether ``name`` has a failed address that another tool could put back in DNS."""
+        if has_withdrawn != (name in self._with_withdrawn):
+            self._with_withdrawn ^= {name}
+            if name in self.of_owner:
+                self.changed.add(self.of_owner[name])
+
+    def _must_watch(self, zone: ZoneState) -> bool:
+        """Return whether only a read would show that a failed address is back in the zone."""
+        is_verified = self._settings.provider_of(zone.name).unverified is None
+        is_queried = is_verified and zone.is_answered and not zone.silent
+        return not self._with_withdrawn.isdisjoint(zone.proxied if is_queried else zone.names_read)
 
     def _read_interval_s(self, zone: ZoneState) -> float:
         """Return the interval between two reads of a zone.
 
         If the zone failed its readiness check and reads are cheap at its provider, the interval is
         shorter. Fixing a permission changes no record, so only another read can notice the fix and
-        clear the alert.
+        clear the alert. It is also shorter while the zone must be watched for a failed address.
         """
         interval_s = self._settings.download_interval_s
+        if zone.read_mono is not None and zone.name in self._watched_mono:
+            # Count from the withdrawal, so that a failover is not followed by a read at once.
+            before_s = max(0.0, self._watched_mono[zone.name] - zone.read_mono)
+            interval_s = min(interval_s, before_s + WITHDRAWN_CHECK_S)
         if not zone.blockers:
             return interval_s
         first_s = self._settings.provider_of(zone.name).capabilities.refused_s_max
@@ -216,6 +239,8 @@ class ZoneRegistry:
     def track_names(self, names: Iterable[str]) -> None:
         """Set the owner names to track, starting lookups for new ones and forgetting all others."""
         wanted = set(names)
+        for name in self._with_withdrawn.difference(self._settings.by_name):
+            self.note_withdrawn(name, has_withdrawn=False)
         for name in [n for n in self._lookups if n not in wanted]:
             self._remove_lookup(name)
         misplaced = {n for n, zone in self.of_owner.items() if not self.may_be_in(n, zone)}

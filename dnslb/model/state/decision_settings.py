@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 DriftPolicy = Literal["restore", "report", "hold"]
 DRIFT_POLICIES: tuple[DriftPolicy, ...] = ("restore", "report", "hold")
 AGENTS_MAX = 99
+WITHDRAWN_CHECK_S = 20.0
+"""How often to confirm that an address which is down has not been put back into DNS."""
 
 
 @dataclass(frozen=True, slots=True)

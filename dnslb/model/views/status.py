@@ -277,6 +277,12 @@ class LoadBalancerView:
     flapping: tuple[tuple[str, int], ...] = ()
     """The addresses that are flapping, each with its number of flaps."""
 
+    @property
+    def withdrawn_as_down(self) -> set[str]:
+        """The addresses that are down, or have not counted as healthy since, and are not in DNS."""
+        down = {*self.down_since, *(one.address for one in self.down_addresses)}
+        return down.difference(self.published or ())
+
     @cached_property
     def endpoints(self) -> tuple[EndpointView, ...]:
         """The endpoint views in configuration order, built on first access and then cached."""

@@ -35,3 +35,13 @@ def test_records_are_verified_even_while_writes_fail(zone, is_asked, is_read_aga
     assert standing.records("www.example.org") == ((zone.name, found) if is_asked else None)
     standing.report_mismatch(zone.name)
     assert told == [ZonesPossiblyChanged((zone.name,))] * is_read_again
+
+
+@pytest.mark.parametrize("published", [("192.0.2.1",), ()])
+def test_type_of_a_withdrawn_address_is_verified_unless_the_name_is_gone(published) -> None:
+    view = replace(WWW, published=published, down_since={"2001:db8::1": 0.0})
+    status = Watchable(picture(view, zones={ANSWERED.name: ANSWERED}))
+    standing = StatusPublishedRecords(status, lambda: True, [].append)
+    both = {RRsetKey(view.name, "A"): published, RRsetKey(view.name, "AAAA"): ()}
+    assert standing.records(view.name) == (ANSWERED.name, both if published else {})
+    assert standing.withdrawn_as_down() == {view.name: {"2001:db8::1"}}
