@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.cli.framework.help_pages import NOTIFY_TEST
@@ -57,19 +58,22 @@ async def _send_test_alert(config: Config) -> None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
     from dnslb.daemon.alerting.labels import label_of  # noqa: PLC0415 - as above
     from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415
-    from dnslb.daemon.notify.incidents import Headline, Notification  # noqa: PLC0415
+    from dnslb.daemon.notify.incidents import Notification  # noqa: PLC0415
     from dnslb.model.state.notified_incidents import Incident  # noqa: PLC0415
     from dnslb.model.views.status import StatusAlert  # noqa: PLC0415
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 
     assert config.notify is not None
-    delivery, wall = Delivery(config.notify, config.instance_id), wall_s()
+    notify = replace(config.notify, installation=config.notify.installation or config.owner_id)
+    delivery, wall = Delivery(notify, config.instance_id), wall_s()
     sentence = f"test alert from {config.instance_id}: nothing is wrong"
     row = StatusAlert(
         "warning", Kind.TEST, config.instance_id, wall, sentence, "no action is needed"
     )
-    incident = Incident(f"test-{int(wall)}", "warning", wall, sentence, ())
-    resolved = Notification(incident, "resolved", headline=Headline(label_of(row)))
+    incident = Incident(
+        f"test-{int(wall)}", "warning", wall, sentence, (), label_of(row), Kind.TEST
+    )
+    resolved = Notification(incident, "resolved")
     for message in (Notification(incident, "firing", (row,)), resolved):
         if (refused := await delivery.deliver(message, wall)) is not None:
             raise DnslbError(f"notify test: {refused.why}")

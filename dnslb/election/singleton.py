@@ -330,6 +330,11 @@ class StateFileStore:
             await trio.sleep(MIRROR_AFTER_S)
             await self._mirror()
 
+    async def read(self) -> StoredState:
+        """Return the stored state, without writing anything."""
+        async with self._lock:
+            return (await self._load()).state
+
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
         async with self._lock:
             saved = (await self._load()).with_changes(changes, self._clock.now().wall)

@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.notify.incidents import CALM_S, WARNING_S
+from dnslb.daemon.notify.hold_down import CRITICAL_S, WARNING_S
 from dnslbctl.cli import COMMANDS
 from tests.patience import PATIENCE_S
 from tests.system.harness import Stage
@@ -236,7 +236,9 @@ def test_every_rule_links_to_a_section_of_the_manual() -> None:
         assert not anchor or anchor in [one.lower().replace(" ", "-") for one in headings], link
 
 
-@pytest.mark.parametrize(("severity", "delay_s"), [("critical", CALM_S), ("warning", WARNING_S)])
+@pytest.mark.parametrize(
+    ("severity", "delay_s"), [("critical", CRITICAL_S), ("warning", WARNING_S)]
+)
 def test_every_notified_kind_fires_one_rule_as_fast_as_a_notification(
     tmp_path: Path, severity: str, delay_s: float
 ) -> None:

@@ -30,6 +30,7 @@ from dnslb.net.system.programs import why_not_executable
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
 """The signing key lengths that the Standard Webhooks specification allows."""
 _KEY_PREFIX = "whsec_"
+_MESSAGE_KEYS = ("installation", "manual-url", "remind-every", "failovers")
 _URL = re.compile(
     r"([A-Za-z]+://)([\w.~!$&'()*+,;=:%-]*@)?([^/?#@\s]+)([/?][\x21\x22\x24-\x7e]*)?", re.ASCII
 )
@@ -52,6 +53,12 @@ class NotifyConfig:
     """The Authorization header value built from ``user`` and ``password``, or from ``token``."""
     heartbeat: Secret | None = None
     """The URL that is requested periodically while dnslb is working (a dead man's switch)."""
+    installation: str | None = None
+    manual_url: str | None = None
+    """The URL below which the pages of the manual are published, without a trailing slash."""
+    remind_every_s: float | None = None
+    failovers: bool = False
+    """Whether each failover and recovery is notified, although it is no incident."""
 
     @property
     def sends_alerts(self) -> bool:
@@ -132,6 +139,9 @@ def _check_destinations(
 ) -> None:
     if config.command:
         _check_command(config, origin, findings)
+    for key in () if config.sends_alerts else _MESSAGE_KEYS:
+        if key in table:
+            findings.warn(origin.place(key), "has no effect without command or webhook")
     if config.webhook is None:
         for key in ("webhook-secret", "webhook-headers", *LOGIN):
             if key in table:

@@ -21,6 +21,7 @@ from dnslb.config.syntax.flag_types import (
     SHARE,
     SWITCH,
     TEXT,
+    URL,
     Flag,
     ValueKind,
     ValueReader,
@@ -453,6 +454,21 @@ class NotifyKeys:
         SECRET,
         None,
         "a URL that is requested periodically while dnslb is working (a dead man's switch)",
+    )
+    installation = Flag[Any](
+        "installation", TEXT, None, "the name of this installation in messages; `owner-id` if unset"
+    )
+    manual_url = Flag[Any](
+        "manual-url", URL, None, "the URL of this manual's `docs` directory, for links in messages"
+    )
+    remind_every_s = Flag[Any](
+        "remind-every",
+        duration(60, 7 * 86400),
+        None,
+        "the interval at which a critical incident is sent again while it is open",
+    )
+    failovers = Flag[Any](
+        "failovers", SWITCH, False, "also send a message for each failover and recovery"
     )
 
 

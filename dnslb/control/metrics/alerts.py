@@ -1,12 +1,37 @@
-"""Reduces the alerts to the series on which Prometheus pages: one per kind of root cause."""
+"""Reduces alerts and incidents to the series on which Prometheus pages."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_title, display_subject, outage_subject
-from dnslb.model.views.status import NO_FACTS, StatusAlert
+from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.views.status import NO_FACTS, SEVERITIES, StatusAlert
+
+INCIDENT_LABELS = ("id", "scope", "severity", "kind", "title", "subject", "cause")
+INCIDENTS_MAX = 100
+"""The maximum number of incidents of each scope that get a series."""
+_CAUSE_LENGTH_MAX = 300
+
+
+def incident_series(incidents: Iterable[tuple[str, Incident]]) -> dict[tuple[str, ...], int]:
+    """Return the number of alerts of each open incident, given with its scope, by its labels.
+
+    ``incidents`` are in the order in which they opened, so only a critical one displaces another.
+    """
+    series: dict[tuple[str, ...], int] = {}
+    listed: Counter[str] = Counter()
+    for scope, one in sorted(incidents, key=lambda pair: SEVERITIES.index(pair[1].severity)):
+        listed[scope] += 1
+        if listed[scope] <= INCIDENTS_MAX:
+            cause = one.summary
+            if len(cause) > _CAUSE_LENGTH_MAX:
+                cause = f"{cause[: _CAUSE_LENGTH_MAX - 3]}..."
+            about = (one.kind, alert_title(one.kind, one.severity), one.subject or "dnslb")
+            series[one.id, scope, one.severity, *about, cause] = len(one.problems)
+    return series
 
 
 def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str, str], int]:

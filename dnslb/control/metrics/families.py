@@ -10,18 +10,19 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence, ValuesView
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, ValuesView
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from dnslb.control.metrics import process
-from dnslb.control.metrics.alerts import root_cause_counts
+from dnslb.control.metrics.alerts import INCIDENT_LABELS, incident_series, root_cause_counts
 from dnslb.control.metrics.endpoint_availability import EndpointTally, EndpointTotals
 from dnslb.control.metrics.exposition import Family, Histogram, Kind
 from dnslb.control.metrics.servers import SERVERS_MAX, unavailable_servers
 from dnslb.model.current_time import Now
 from dnslb.model.election.cluster import ClusterView
+from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import (
     FAILOVER_BLOCKED,
     OUTAGE,
@@ -75,6 +76,8 @@ class Counters:
     reloads_refused: int = 0
     checks: Callable[[], CheckCounters] = CheckCounters
     """Returns the current counters of the built-in health checks."""
+    incidents: Callable[[], Iterable[tuple[str, Incident]]] = tuple
+    """Returns the open incidents, each with its scope."""
     refused: Counter[tuple[str, str]] = field(default_factory=Counter)
     """The number of rejected clients, by listener and reason."""
     endpoints: EndpointTally = field(default_factory=EndpointTally)
@@ -588,6 +591,19 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "Critical alerts and warnings that are not a consequence of another; absent if none.",
         lambda s: root_cause_counts(s.status.attention),
         by=("kind", "severity", "title", "subject"),
+    ),
+    _gauge(
+        "dnslb_incident",
+        "One series per open incident (up to 100 per scope), with the number of its alerts. The "
+        "labels change only if a warning becomes critical.",
+        lambda s: incident_series(s.counters.incidents()),
+        by=INCIDENT_LABELS,
+    ),
+    _gauge(
+        "dnslb_incidents",
+        "Open incidents.",
+        lambda s: _count((one.severity for _, one in s.counters.incidents()), SEVERITIES[:2]),
+        by=("severity",),
     ),
     _gauge(
         "dnslb_outages",

@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import os
+import re
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -42,6 +43,8 @@ RETRY_AFTER_S_MAX = 300.0
 PROBLEMS_MAX = 20
 """The maximum number of alerts listed in one notification; the rest are only counted."""
 _RESPONSE_SHOWN_MAX = 200
+_MANUAL_PAGE = re.compile(r"(?<![\w/.-])docs/([a-z0-9/-]+\.md\b)")
+"""Matches a reference to the manual in an alert; the group is the page's path below docs/."""
 
 
 class DeliveryFailure(NamedTuple):
@@ -143,7 +146,7 @@ class Delivery:
         """Send a notification; return None on success, or a failure whose ``why`` names the
         receiver.
         """
-        content = build_payload(message, self._instance_id, wall)
+        content = build_payload(message, self._instance_id, wall, self._config)
         body = encode(content)
         if self._webhook_client is None:
             refused = await _run(self._config.command, content, body)
@@ -189,33 +192,60 @@ class Delivery:
         self._webhook_client = WebhookClient(url.reveal())
 
 
-def build_payload(message: Notification, instance_id: str, wall: float) -> dict[str, object]:
+def build_payload(
+    message: Notification, instance_id: str, wall: float, config: NotifyConfig | None = None
+) -> dict[str, object]:
     """Build the JSON payload of a notification. Its keys are a stable public interface."""
-    incident, rows = message.incident, message.rows[:PROBLEMS_MAX]
+    config, incident = config or NotifyConfig(), message.incident
+    lines, manual = [*_describe(message), *message.notes], ""
+    if base := config.manual_url:
+        lines = [_with_links(line, base) for line in lines]
+        if incident.kind:
+            manual = f"{base}/reference/alerts.md#{incident.kind}"
+            lines += [f"manual: {manual}"] if message.state == "firing" else []
+    rows = [
+        row._replace(sentence=_with_links(row.sentence, base), next=_with_links(row.next, base))
+        for row in message.rows[:PROBLEMS_MAX]
+    ]
+    installation = config.installation or instance_id
+    lines[0] = f"{'reminder: ' if message.is_reminder else ''}{lines[0]} [{installation}]"
     return {
         "id": incident.id,
         "message_id": message.id,
         "state": message.state,
         "severity": incident.severity,
         "summary": incident.summary,
-        "title": label_of(rows[0]) if rows else message.headline.label,
+        "title": incident.title,
         "impact": message.impact,
-        "text": _to_text(message),
+        "text": "\n".join(lines),
         "instance_id": instance_id,
         "since": to_time(incident.since_wall),
         "at": to_time(wall),
         "problems": [alert_message(row) for row in rows],
         "more_problems": len(message.rows) - len(rows),
+        "installation": installation,
+        "manual": manual,
+        "reminder": message.is_reminder,
     }
 
 
-def _to_text(message: Notification) -> str:
+def _with_links(text: str, base: str | None) -> str:
+    """Turn the references to the manual into links below the URL ``base``, if that is set."""
+    return _MANUAL_PAGE.sub(lambda page: f"{base}/{page[1]}", text) if base else text
+
+
+def _describe(message: Notification) -> list[str]:
+    """Return the lines of a message's text."""
+    incident = message.incident
+    if message.state == "event":
+        return [incident.summary]
     if message.state == "resolved":
         # No duration is given, because this is sent at least a minute after the alerts ended.
-        label, others = message.headline
-        label += f" and {plural(others, 'other alert')}" if others else ""
-        began = format_time(message.incident.since_wall)
-        return f"resolved: {label}; first raised at {began}"
+        others = f" and {plural(incident.others, 'other alert')}" if incident.others else ""
+        began = format_time(incident.since_wall)
+        return [f"resolved: {incident.title}{others}; first raised at {began}"]
+    if not message.rows:  # Another leader opened the incident, and this one has no alerts yet.
+        return [f"{incident.severity}: {incident.title}", f"  {incident.summary}"]
     labels = {(row.kind, row.subject): label_of(row) for row in message.rows}
     shown = grouped(linked_alert_message(row, ()) for row in message.rows)
     lines: list[str] = []
@@ -232,7 +262,7 @@ def _to_text(message: Notification) -> str:
         ]
     if (more := len(shown) - PROBLEMS_MAX) > 0:
         lines.append(f"and {plural(more, 'more alert')}; see dnslbctl status")
-    return "\n".join(lines)
+    return lines
 
 
 async def _run(

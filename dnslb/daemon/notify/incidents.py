@@ -1,423 +1,338 @@
-"""Groups alerts into incidents and decides when to send notifications. No I/O.
+"""Groups problems into incidents, for both the notifications and the metrics. No I/O.
 
-Alerts that start together form one incident, whichever load balancers and agents they concern. A
-notification is sent when an incident starts, when it gets worse, and when it resolves. Here, a
-"problem" is a critical or warning alert.
+A problem whose cause has an open incident joins it. Any other problem waits for its hold-down, and
+then opens an incident, together with the critical problems that started meanwhile. A problem leaves
+its incident when it has been gone for `GONE_S`, and an incident without problems has resolved.
 """
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Literal, NamedTuple
+from typing import Literal
 
-from dnslb.api.alert_kinds import entry_of
-from dnslb.api.alert_titles import alert_label, display_subject, has_change_id
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
 from dnslb.api.text import plural
-from dnslb.daemon.alerting.labels import label_of, with_shown_subject
-from dnslb.decide.status.alerts.root_causes import root_causes_by_subject
+from dnslb.daemon.alerting.labels import label_of
+from dnslb.daemon.notify.hold_down import CRITICAL_S, HoldDown
+from dnslb.daemon.notify.problems import Key, Problem, digest
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import (
-    FAILOVER_BLOCKED,
     MORE,
     NO_FACTS,
-    OUTAGE,
     SEVERITIES,
     Severity,
-    Status,
     StatusAlert,
     worst_severity,
 )
 
-CALM_S = 10.0
-"""How long to wait after the latest critical alert, so that further ones join the same incident."""
-BURST_S_MAX = 30.0
-"""The longest delay from the first critical alert to its notification, even if more keep firing."""
-WARNING_S = 60.0
-"""How long a warning must last before a notification is sent.
-
-Most warnings, such as those caused by a restart, resolve sooner.
-"""
-PAUSE_S = 60.0
-"""The minimum interval between two new incidents of the same severity."""
 GONE_S = 60.0
 """How long an alert must stay absent before it counts as resolved."""
 START_S = 120.0
 """The time allowed after startup or a leader change for all alerts to be detected again."""
-RESOLVED_TRIES_MAX = 30
-"""The maximum number of attempts to deliver a resolved notification: about two hours, at five
-minutes apart.
-"""
-WARNING: Severity = "warning"
-
-Key = tuple[str, str]
-"""The identity of an alert: its kind and subject."""
-
-
-def problems_in(status: Status) -> dict[Key, StatusAlert]:
-    """Return the status's critical and warning alerts, keyed by a stable identity.
-
-    Held changes are keyed by RRset, because a change gets a new id whenever its addresses change.
-
-    An outage alert summarizes several other alerts, and the next leader may group those
-    differently. So each of the summarized alerts gets its own entry, with the text of the outage
-    alert.
-    """
-    causes = root_causes_by_subject([with_shown_subject(row, status) for row in status.attention])
-    rows = [row for row in status.attention if row.severity != "info" and row.kind != OUTAGE]
-    held = {}
-    if any(entry_of(row.kind).needs_approval for row in rows):
-        held = {change.id: str(change.key) for change in status.changes}
-    found: dict[Key, StatusAlert] = {}
-    for row in rows:
-        cause = causes.get(row.part_of or "")
-        told = row if cause is None else cause._replace(severity=row.severity)
-        found.setdefault((row.kind, held.get(row.subject, row.subject)), told)
-    return found
-
-
-class Headline(NamedTuple):
-    """The short description of an incident in log lines and resolved notifications."""
-
-    label: str
-    """The title and subject of its most severe alert."""
-    others: int = 0
-    """The number of its other alerts."""
-
-    @property
-    def with_others(self) -> str:
-        return f", with {plural(self.others, 'other alert')}" if self.others else ""
-
-
-_UNKNOWN_HEADLINE = Headline("an earlier alert")
-"""The headline of an incident whose alerts had all ended before a restart or leader change."""
+_EVIDENCE_MAX = 16
 
 
 @dataclass(frozen=True, slots=True)
 class Notification:
-    """A notification that an incident is firing or has resolved."""
+    """A message that an incident is firing or has resolved, or that reports DNS changes."""
 
     incident: Incident
-    state: Literal["firing", "resolved"]
+    state: Literal["firing", "resolved", "event"]
     rows: tuple[StatusAlert, ...] = ()
-    """The incident's firing alerts, most severe first; empty once it has resolved."""
-    headline: Headline = _UNKNOWN_HEADLINE
+    """The root causes of a firing incident, most severe first."""
     impact: str = ""
     """Whether clients are affected, as of sending."""
+    is_reminder: bool = False
+    notes: tuple[str, ...] = ()
+    """Further lines for the end of the text."""
 
     @property
     def id(self) -> str:
-        """The notification's id, which stays the same on a retry and changes when the incident
-        changes.
-        """
-        text = f"{self.state} {sorted(self.incident.problems)}"
-        return f"{self.incident.id}-{_digest(text)}"
+        """The message's id, which stays the same on a retry, also by the next leader."""
+        one = self.incident
+        return f"{one.id}-{digest(self.state, one.severity, one.since_wall, one.sent_wall)}"
 
-
-class _PendingAlert(NamedTuple):
-    """An alert that is waiting to be notified: the monotonic times at which it was first and last
-    seen.
-    """
-
-    first: float
-    last: float
+    @property
+    def with_others(self) -> str:
+        others = self.incident.others
+        return f", with {plural(others, 'other alert')}" if others else ""
 
 
 class IncidentLog:
-    """Tracks which incidents have been notified, and produces the next notification.
+    """Tracks the open incidents, and which of their notifications are still to be delivered.
 
-    A new alert waits briefly, so that related alerts are notified together as one incident. Once
-    delivered, the incident moves to ``told``. An alert leaves its incident after it has been absent
-    for `GONE_S`, and an incident without alerts is notified as resolved.
+    ``shared_id`` returns the id that all instances give to an incident of a kind, or "" if this
+    instance should choose one.
     """
 
-    def __init__(self, told: Iterable[Incident], now: Now) -> None:
-        # The incidents that have been notified. The caller must store them after each change: a
-        # delivery, or an alert joining or leaving an incident.
-        self.told = tuple(told)
-        # By incident id. Older releases stored no title, so one is derived from the alerts' keys.
-        self._headlines = {one.id: _stored_headline(one) for one in self.told}
-        self._resolve_not_before_mono = now.mono + START_S - GONE_S
-        self._rows: Mapping[Key, StatusAlert] = {}
-        self._pending_alerts: dict[Key, _PendingAlert] = {}
-        self._resolved_since_mono: dict[Key, float] = {}
-        self._undelivered: Incident | None = None
-        self._attempts: dict[str, int] = {}
-        self._begun_at: dict[Severity, float] = {}
+    def __init__(
+        self,
+        stored: Iterable[Incident],
+        now: Now,
+        hold_down: HoldDown | None = None,
+        shared_id: Callable[[str], str] = lambda kind: "",
+    ) -> None:
+        # What the store has, as far as is known. The caller stores `incidents` when they differ.
+        self.stored = tuple(stored)
+        self._incidents = {one.id: with_labels(one) for one in self.stored}
+        self._hold_down = hold_down or HoldDown()
+        self._shared_id = shared_id
+        self._problems: Mapping[Key, Problem] = {}
+        # When each alert of an incident last fired. It is in the future until `START_S` has passed.
+        self._seen_mono = dict.fromkeys(self._members(), now.mono + START_S - GONE_S)
+        # The alerts that have ended since they last fired as a root cause, at their full severity.
+        self._interrupted: set[Key] = set()
+        # What had failed when each effect of an outage began. Later failures are other causes.
+        self._origins: dict[Key, frozenset[str]] = {}
+        # Failures before this time are covered by an incident's count of unlisted alerts.
+        self._counted_mono = now.mono
+        # The alerts of each incident when it last had any, for a notification that is delayed.
+        self._rows: dict[str, tuple[StatusAlert, ...]] = {}
 
-    def update(self, rows: Mapping[Key, StatusAlert], now: Now) -> None:
-        """Update the incidents from ``rows``, the complete set of currently firing alerts."""
-        self._rows = rows
-        self._add_warnings()
-        self._add_effects()
-        known = self._known()
-        if self._undelivered is not None:
-            untold = tuple(
-                p for p in self._undelivered.problems if _notified_severity(known, p[:2]) is None
-            )
-            if not untold:
-                self._headlines.pop(self._undelivered.id, None)
-            self._undelivered = replace(self._undelivered, problems=untold) if untold else None
-        new = {k: seen for k, seen in self._pending_alerts.items() if now.mono - seen.last < GONE_S}
-        for key, row in rows.items():
-            if _is_news(known, key, row):
-                new[key] = _PendingAlert(new[key].first if key in new else now.mono, now.mono)
-            else:
-                new.pop(key, None)
-        self._pending_alerts = new
-        gone = [key for key in known if not self._lasts(key)]
-        since = max(now.mono, self._resolve_not_before_mono)
-        self._resolved_since_mono = {key: self._resolved_since_mono.get(key, since) for key in gone}
-        ended = {key for key, at in self._resolved_since_mono.items() if now.mono - at >= GONE_S}
-        if ended:
-            self.told = tuple(self._without(ended, incident) for incident in self.told)
+    @property
+    def incidents(self) -> tuple[Incident, ...]:
+        """The state to store: the open incidents, and those whose resolution is undelivered."""
+        return tuple(self._incidents.values())
 
-    def next_message(self, now: Now) -> Notification | None:
-        """Return the notification that is due now, if any.
+    def update(
+        self,
+        problems: Mapping[Key, Problem],
+        now: Now,
+        ignores: Callable[[Key], bool] = lambda key: False,
+    ) -> None:
+        """Update the incidents from all current ``problems``. Call this every `LOOK_S`.
 
-        Report its result with `delivered` or `failed`.
+        A problem that it ``ignores`` keeps its incident open, but never opens or joins one.
         """
-        if (message := self._next_firing(now)) is not None:
-            return message
-        over = [incident for incident in self.told if not incident.problems]
-        missed = self._undelivered
-        if missed is not None and not any(self._lasts(problem[:2]) for problem in missed.problems):
-            over.append(missed)
-        if not over:
-            return None
-        # Send the resolved incident with the fewest delivery attempts, so that one rejected
-        # notification does not block the rest.
-        incident = min(over, key=lambda one: self._attempts.get(one.id, 0))
-        headline = self._headlines.get(incident.id, _UNKNOWN_HEADLINE)
-        return Notification(incident, "resolved", headline=headline)
+        self._problems = problems
+        self._origins = {k: self._origins.get(k, one.origins) for k, one in problems.items()}
+        self._expire(now)
+        members = self._members()
+        # For each problem that no incident covers, the warning incident that it would escalate.
+        waiting: dict[Key, str | None] = {}
+        for key, problem in problems.items():
+            id_, severity = members.get(key, (None, None))
+            if ignores(key) or severity in ("critical", problem.severity):
+                continue
+            home = self._incidents[id_] if id_ else self._incident_of_cause(key, problem)
+            if home is None or (problem.severity, home.severity) == ("critical", "warning"):
+                waiting[key] = home.id if home else None
+            elif id_ or not self._is_counted(key, problem, home) or (key[0], MORE) not in problems:
+                self._add(home, [key], now)
+        self._hold_down.sample({key: problems[key].severity for key in waiting}, now.mono)
+        for key in sorted(waiting, key=lambda key: SEVERITIES.index(problems[key].severity)):
+            if key in waiting and not self._hold_down.left_s(key, problems[key].severity):
+                group = [other for other in waiting if self._opens_with(key, other, waiting)]
+                self._open(group, waiting[key], now)
+                for other in group:
+                    del waiting[other]
+        for one in self._incidents.values():
+            self._rows[one.id] = self._rows_of(p[:2] for p in one.problems) or self._rows.get(
+                one.id, ()
+            )
+
+    def adopt(self, incident: Incident, now: Now) -> None:
+        """Take over an incident that was notified from another log, in order to resolve it."""
+        taken = self._members()
+        problems = tuple(one for one in incident.problems if one[:2] not in taken)
+        if problems:
+            self._incidents[incident.id] = replace(incident, problems=problems, unsent=0)
+            self._seen_mono |= {one[:2]: now.mono for one in problems}
+
+    def forget(self, id_: str) -> None:
+        self._incidents.pop(id_, None)
+        self._rows.pop(id_, None)
+
+    # -------------------------------------------------------------------------------- notifications
+
+    def due(self, now: Now, remind_s: float | None = None) -> Iterator[Notification]:
+        """Yield the notifications that are due, until each is reported as `delivered`."""
+        for one in self._incidents.values():
+            rows = self._rows.get(one.id, ())
+            if not one.problems:
+                yield Notification(one, "resolved")
+            elif one.unsent:
+                yield Notification(one, "firing", rows)
+            elif remind_s and one.severity == "critical":
+                age_s = now.wall - (one.sent_wall or one.since_wall)
+                if age_s >= remind_s and any(p[:2] in self._problems for p in one.problems):
+                    yield Notification(one, "firing", rows, is_reminder=True)
 
     def delivered(self, message: Notification, now: Now) -> None:
-        incident = message.incident
-        is_known = self._is_known(incident)
-        self._forget(incident)
-        if message.state == "firing":
-            self.told += (incident,)
-            self._headlines[incident.id] = message.headline
-            if not is_known:
-                self._begun_at[incident.severity] = now.mono
-
-    def failed(self, message: Notification) -> None:
-        """Record a failed delivery.
-
-        A firing incident is retried for as long as it lasts; a resolved one at most
-        `RESOLVED_TRIES_MAX` times.
-        """
-        incident = message.incident
-        if message.state == "firing":
-            if not self._is_known(incident):
-                self._undelivered = incident
-                self._headlines[incident.id] = message.headline
+        """Record a delivery. The incident may have changed while it was in progress."""
+        if (one := self._incidents.get(message.incident.id)) is None:
             return
-        self._attempts[incident.id] = self._attempts.get(incident.id, 0) + 1
-        if self._attempts[incident.id] >= RESOLVED_TRIES_MAX:
-            self._forget(incident)
+        if message.state == "firing":
+            unsent = max(one.unsent - message.incident.unsent, 0)
+            self._incidents[one.id] = replace(one, unsent=unsent, sent_wall=now.wall)
+        elif not one.problems:
+            self.forget(one.id)
 
-    def _forget(self, incident: Incident) -> None:
-        self._attempts.pop(incident.id, None)
-        self._headlines.pop(incident.id, None)
-        self.told = tuple(one for one in self.told if one.id != incident.id)
-        if self._undelivered is not None and self._undelivered.id == incident.id:
-            self._undelivered = None
+    # ------------------------------------------------------------------------------- open incidents
 
-    # ------------------------------------------------------------------------------ what is known
+    def _members(self) -> dict[Key, tuple[str, Severity]]:
+        """Return the incident id and the severity of each alert that belongs to an incident."""
+        return {p[:2]: (one.id, p[2]) for one in self._incidents.values() for p in one.problems}
 
-    def _known(self) -> dict[Key, Severity]:
-        return {(k, s): severity for one in self.told for k, s, severity in one.problems}
+    def _expire(self, now: Now) -> None:
+        """Remove the alerts that have been gone for `GONE_S` from their incidents."""
+        members = self._members()
+        effects = {key for problem in self._problems.values() for key in problem.effects}
+        self._interrupted &= members.keys()
+        self._seen_mono = {key: self._seen_mono[key] for key in members}
+        for key, (_, severity) in members.items():
+            if (problem := self._problems.get(key)) is not None:
+                if problem.severity in (severity, "critical"):
+                    self._interrupted.discard(key)
+            # An alert may be hidden by a new cause, or by the count of its kind. But if it ends and
+            # returns as the effect of a new cause, it no longer belongs to this incident.
+            elif key in self._interrupted or not (
+                key in effects or (key[0], MORE) in self._problems
+            ):
+                if now.mono > self._seen_mono[key]:
+                    self._interrupted.add(key)
+                continue
+            self._seen_mono[key] = max(self._seen_mono[key], now.mono)
+        if ended := {key for key, mono in self._seen_mono.items() if now.mono - mono >= GONE_S}:
+            for one in self.incidents:
+                lasting = tuple(p for p in one.problems if p[:2] not in ended)
+                self._incidents[one.id] = replace(one, problems=lasting)
 
-    def _is_known(self, incident: Incident) -> bool:
-        return any(one.id == incident.id for one in self.told)
-
-    def _lasts(self, key: Key) -> bool:
-        return key in self._rows or (key[0], MORE) in self._rows
-
-    def _without(self, ended: Collection[Key], incident: Incident) -> Incident:
-        """Return the incident without its ``ended`` alerts, which count as new if they fire again.
-
-        If an ended alert is the summary (`MORE`) of many alerts of one kind, the alerts of that
-        kind that are still firing take its place.
-        """
-        known, lasting = self._known(), []
-        for kind, subject, severity in incident.problems:
-            if (kind, subject) not in ended:
-                lasting.append((kind, subject, severity))
-            elif subject == MORE:
-                listed = (key for key in self._rows if key[0] == kind and key not in known)
-                lasting += [(*key, severity) for key in listed]
-        return replace(incident, problems=tuple(lasting))
-
-    def _add_warnings(self) -> None:
-        """Attach new warnings to a notified incident that already has a critical alert on the same
-        subject.
-        """
-        known = self._known()
-        news = [
-            key
-            for key, row in self._rows.items()
-            if row.severity == "warning" and _notified_severity(known, key) is None
-        ]
-        if not news:
-            return
-        told = []
-        for incident in self.told:
-            critical = {s for _, s, severity in incident.problems if severity == "critical"}
-            related = [key for key in news if key[1] in critical - {MORE}]
-            news = [key for key in news if key not in related]
-            warnings = tuple((*key, WARNING) for key in related)
-            told.append(replace(incident, problems=incident.problems + warnings))
-        self.told = tuple(told)
-
-    def _add_effects(self) -> None:
-        """Record effects as notified if an incident has reported their cause at their severity.
-
-        An outage that takes down further names is notified again, because its impact has changed.
-        """
-        known = self._known()
-        news = {
-            key: row
-            for key, row in self._rows.items()
-            if _is_news(known, key, row) and (row.kind != OUTAGE or key[0] == FAILOVER_BLOCKED)
-        }
-        told = []
-        for incident in self.told if news else ():
-            problems = {problem[:2]: problem[2] for problem in incident.problems}
-            reported = {
-                (row.kind, row.subject, covered)
-                for key, severity in problems.items()
-                if (row := self._rows.get(key)) is not None
-                for covered in (severity, WARNING)
-            }
-            for key, row in list(news.items()):
-                is_ours = key in problems or key not in known
-                if is_ours and (row.kind, row.subject, row.severity) in reported:
-                    problems[key] = news.pop(key).severity
-            told.append(replace(incident, problems=_collapse_into_summaries(problems)))
-        self.told = tuple(told) or self.told
-
-    # -------------------------------------------------------------------------------- what is new
-
-    def _next_firing(self, now: Now) -> Notification | None:
-        """Return the next firing notification that is due, if any.
-
-        New alerts come first, together as one incident. Otherwise the notification is for an
-        incident that was already notified and has got worse.
-        """
-        known = self._known()
-        present = [key for key in self._pending_alerts if key in self._rows]
-        news = [key for key in present if _notified_severity(known, key) is None]
-        if news and self._is_due(news, now) and self._may_begin(self._worst(news), now):
-            return self._firing(self._undelivered, news, now)
-        for incident in self.told:
-            ours = {problem[:2] for problem in incident.problems}
-            worse = [
-                key
-                for key in present
-                if key in ours or (key not in known and (key[0], MORE) in ours)
-            ]
-            if worse and self._is_due(worse, now):
-                return self._firing(incident, worse, now)
+    def _incident_of_cause(self, key: Key, problem: Problem) -> Incident | None:
+        """Return the open incident that has the same cause as a new problem, if there is one."""
+        evidence = problem.evidence | {digest(*key)}
+        for one in [one for one in self._incidents.values() if one.problems]:
+            if self._is_counted(key, problem, one) or self._is_same_outage(problem, one):
+                return one
+            if (problem.severity, one.severity) != ("critical", "critical"):
+                continue
+            if not evidence.isdisjoint(one.evidence):
+                return one
+            lasting = {p[:2] for p in one.problems} - self._interrupted
+            if one.kind == Kind.FAILOVER_BLOCKED and not one.evidence and lasting & problem.effects:
+                # Its notification could not name the obstacle, so send it again with this one.
+                found = tuple(sorted(evidence))[:_EVIDENCE_MAX]
+                return replace(one, evidence=found, unsent=one.unsent + 1)
         return None
 
-    def _worst(self, keys: Iterable[Key]) -> Severity:
-        return worst_severity(self._rows[key].severity for key in keys)
+    def _is_counted(self, key: Key, problem: Problem, incident: Incident) -> bool:
+        """Return whether a problem is one of the unlisted alerts that an incident has counted."""
+        counts = ((key[0], MORE, severity) for severity in (problem.severity, "critical"))
+        is_old = problem.failed_mono <= self._counted_mono
+        return is_old and any(count in incident.problems for count in counts)
 
-    def _may_begin(self, severity: Severity, now: Now) -> bool:
-        begun_at = self._begun_at.get(severity)
-        return begun_at is None or now.mono - begun_at >= PAUSE_S
+    def _is_same_outage(self, problem: Problem, incident: Incident) -> bool:
+        """Return whether a problem follows from the very failures that opened an incident."""
+        if problem.row.kind != Kind.OUTAGE:
+            return False
+        keys = (p[:2] for p in incident.problems)
+        alike = [k for k in keys if k in self._problems and _same_row(self._problems[k], problem)]
+        return bool(alike) and problem.origins <= {one for k in alike for one in self._origins[k]}
 
-    def _is_due(self, keys: Sequence[Key], now: Now) -> bool:
-        severity = self._worst(keys)
-        since = [
-            self._pending_alerts[key].first for key in keys if self._rows[key].severity == severity
-        ]
-        if severity == "warning":
-            return now.mono - min(since) >= WARNING_S
-        return now.mono - max(since) >= CALM_S or now.mono - min(since) >= BURST_S_MAX
+    def _add(self, incident: Incident, keys: Iterable[Key], now: Now) -> None:
+        problems = {p[:2]: p[2] for p in incident.problems}
+        for key in keys:
+            severity = self._problems[key].severity
+            problems[key] = worst_severity((severity, problems.get(key, severity)))
+            self._seen_mono[key] = now.mono
+            self._hold_down.reset(key, severity)
+        listed = tuple((*key, severity) for key, severity in problems.items())
+        self._incidents[incident.id] = replace(incident, problems=listed)
 
-    def _firing(self, before: Incident | None, keys: Sequence[Key], now: Now) -> Notification:
-        """Build a firing notification for the alerts in ``keys``, extending the incident ``before``
-        if given.
+    # -------------------------------------------------------------------------------- new incidents
+
+    def _opens_with(self, due: Key, other: Key, waiting: Mapping[Key, str | None]) -> bool:
+        """Return whether the problem ``other`` belongs to the incident that ``due`` opens.
+
+        Critical problems that are waiting now all started within one hold-down. Warnings that start
+        together share an incident only if they are of one kind, as after a reload.
         """
-        problems = {problem[:2]: problem[2] for problem in before.problems} if before else {}
-        for key in (*problems, *keys):
-            if key in self._rows:
-                severity = self._rows[key].severity
-                problems[key] = worst_severity((severity, problems.get(key, severity)))
-        lasting = (self._rows[key] for key in problems if key in self._rows)
-        ranked = sorted(
-            lasting,
-            key=lambda row: (SEVERITIES.index(row.severity), row.since_wall, row.subject == MORE),
-        )
-        # The entries for the effects of one outage all carry the same outage alert, so list that
-        # alert only once.
-        told: dict[Key, StatusAlert] = {}
-        for row in ranked:
-            told.setdefault((row.kind, row.subject), row)
-        rows = tuple(told.values())
-        since_wall = min(row.since_wall for row in rows)
+        first, problem = self._problems[due], self._problems[other]
+        if waiting[other] != waiting[due] or (first.severity, problem.severity) == _ESCALATION:
+            return False
+        if problem.severity == "critical":
+            return True
+        if _same_row(first, problem):
+            return first.severity == "warning" or self._shares_origin(problem, waiting)
+        is_alike = (first.severity, due[0]) == ("warning", other[0])
+        return is_alike and self._hold_down.left_s(other, "warning") <= CRITICAL_S
+
+    def _shares_origin(self, warning: Problem, waiting: Iterable[Key]) -> bool:
+        """Return whether a warning about an outage concerns a failure that is also critical."""
+        critical = (one for key in waiting if (one := self._problems[key]).severity == "critical")
+        return any(one.origins & warning.origins or not one.origins for one in critical)
+
+    def _open(self, keys: Sequence[Key], escalates: str | None, now: Now) -> None:
+        """Open an incident for ``keys``, or make the warning ``escalates`` critical."""
+        first = self._rows_of(keys)[0]
+        id_ = escalates or self._shared_id(first.kind) or digest(now.wall, *keys[0])
+        before = self._incidents.get(id_)
+        earlier = before.problems if before else ()
+        rows = self._rows_of(dict.fromkeys([*keys, *(p[:2] for p in earlier)]))
         others = sum(max((row.facts or NO_FACTS).omitted, 1) for row in rows) - 1
-        others += sum(key not in self._rows for key in problems)
-        more = f" (and {plural(others, 'other alert')})" if others else ""
+        evidence = {one for key in keys for one in self._problems[key].evidence}
         incident = Incident(
-            before.id if before else _new_id(rows[0], now),
-            rows[0].severity,
-            min(since_wall, before.since_wall) if before else since_wall,
-            rows[0].sentence + more,
-            _collapse_into_summaries(problems),
-            label_of(rows[0]),
+            id_,
+            first.severity,
+            before.since_wall if before and earlier else min(row.since_wall for row in rows),
+            first.sentence + (f" (and {plural(others, 'other alert')})" if others else ""),
+            earlier,
+            title=label_of(first),
+            kind=first.kind,
+            subject=(first.facts or NO_FACTS).shown_subject
+            or display_subject(first.kind, first.subject, (first.facts or NO_FACTS).server),
+            others=others,
+            evidence=tuple(sorted(evidence))[:_EVIDENCE_MAX],
+            unsent=1 + (before.unsent if before else 0),
         )
-        return Notification(incident, "firing", rows, Headline(incident.title, others))
+        self._add(incident, keys, now)
+        if first.severity == "critical":
+            self._counted_mono = now.mono
+
+    def _rows_of(self, keys: Iterable[Key]) -> tuple[StatusAlert, ...]:
+        """Return the alerts to show for those of ``keys`` that are firing, most severe first."""
+        firing = [self._problems[key] for key in keys if key in self._problems]
+        firing.sort(
+            key=lambda p: (SEVERITIES.index(p.severity), p.row.subject == MORE, p.row.since_wall)
+        )
+        alike: dict[Key, list[Problem]] = {}
+        for problem in firing:
+            alike.setdefault((problem.row.kind, problem.row.subject), []).append(problem)
+        return tuple(map(_shown_row, alike.values()))
 
 
-def _stored_headline(incident: Incident) -> Headline:
-    """Return the headline of an incident that was notified before a restart or leader change."""
+_ESCALATION = ("warning", "critical")
+
+
+def _same_row(one: Problem, other: Problem) -> bool:
+    return (one.row.kind, one.row.subject) == (other.row.kind, other.row.subject)
+
+
+def _shown_row(alike: Sequence[Problem]) -> StatusAlert:
+    """Return the alert that problems share, titled with only the names that are most affected."""
+    row = alike[0].row
+    names = sorted({one.name for one in alike if one.name and one.severity == row.severity})
+    if row.kind != Kind.OUTAGE or row.facts is None or (row.facts.shown_subject and not names):
+        return row
+    origins = {origin for one in alike for origin in one.origins}
+    shown = outage_subject(
+        origins.pop() if len(origins) == 1 else "", row.severity, names or row.facts.names
+    )
+    return row._replace(facts=row.facts._replace(shown_subject=shown))
+
+
+def with_labels(incident: Incident) -> Incident:
+    """Return an incident with the title, kind and subject that older releases did not store."""
+    if incident.kind:
+        return incident
     if not incident.problems:
-        return Headline(incident.title) if incident.title else _UNKNOWN_HEADLINE
+        return replace(incident, title=incident.title or "an earlier alert")
     kind, subject, severity = min(incident.problems, key=lambda one: SEVERITIES.index(one[2]))
     # A held change is stored under its RRset, not its id.
-    is_rrset = has_change_id(kind) and subject != MORE
-    shown = subject if is_rrset else display_subject(kind, subject)
-    return Headline(
-        incident.title or alert_label(kind, severity, shown), len(incident.problems) - 1
-    )
-
-
-def _notified_severity(known: Mapping[Key, Severity], key: Key) -> Severity | None:
-    """Return the severity at which an alert was notified, individually or through its kind's
-    summary.
-    """
-    return known.get(key, known.get((key[0], MORE)))
-
-
-def _is_news(known: Mapping[Key, Severity], key: Key, row: StatusAlert) -> bool:
-    """Return whether an alert has not been notified, or only at a lower severity."""
-    severity = _notified_severity(known, key)
-    return severity is None or worst_severity((row.severity, severity)) != severity
-
-
-def _collapse_into_summaries(
-    problems: Mapping[Key, Severity],
-) -> tuple[tuple[str, str, Severity], ...]:
-    """Collapse the alerts of each kind that has a summary entry (`MORE`) into that entry.
-
-    This keeps the stored incident small, however many alerts fire and resolve.
-    """
-    short: dict[Key, Severity] = {}
-    for (kind, subject), severity in problems.items():
-        key = (kind, MORE if (kind, MORE) in problems else subject)
-        short[key] = worst_severity((severity, short.get(key, severity)))
-    return tuple((*key, severity) for key, severity in short.items())
-
-
-def _new_id(row: StatusAlert, now: Now) -> str:
-    return _digest(f"{now.wall} {row.kind} {row.subject}")
-
-
-def _digest(text: str) -> str:
-    return hashlib.blake2b(text.encode(), digest_size=8).hexdigest()
+    shown = subject if has_change_id(kind) and subject != MORE else display_subject(kind, subject)
+    title = incident.title or alert_label(kind, severity, shown)
+    others = len(incident.problems) - 1
+    return replace(incident, title=title, kind=kind, subject=shown, others=others)

@@ -1,17 +1,18 @@
-"""Sends alert notifications to the command or webhook configured in ``[notify]``.
+"""Tracks incidents, stores them, and sends their notifications to the receiver in ``[notify]``.
 
-The leader notifies about the alerts in its status. Alerts that only one instance knows of, such as
-having no leader, are notified by that instance. This runs in the background and must never delay
-other work.
+Each of the three has its own task, so that a slow receiver or store delays nothing else. They run
+in the background and must never delay other work.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Protocol
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import trio
 
@@ -20,12 +21,16 @@ from dnslb.config.config import Config
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.coordinators.base import Coordinator
-from dnslb.daemon.notify.incidents import IncidentLog, Notification, problems_in
+from dnslb.daemon.notify.failovers import FailoverLog
+from dnslb.daemon.notify.hold_down import LOOK_S
+from dnslb.daemon.notify.incidents import IncidentLog, Notification
+from dnslb.daemon.notify.problems import Key, Problem, problems_in
+from dnslb.daemon.notify.tracker import IncidentTracker
 from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import RecordIncidents, StateChange, StoredState
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import SEVERITIES, Status
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock, next_tick
 from dnslb.ports import Alerts, Watched
@@ -33,10 +38,13 @@ from dnslb.ports import Alerts, Watched
 if TYPE_CHECKING:
     from dnslb.daemon.notify.delivery import DeliveryFailure
 
-LOOK_S = 1.0
 DEFECT_S = 60.0
+STORE_RETRY_S = 10.0
+TRIES_MAX = 30
+"""The attempts to deliver a message that is not about a firing incident: about two hours."""
 FAILED = Kind.NOTIFY_FAILED
 _AGAIN = Backoff(first_s=2.0, max_s=300.0)
+_PAGE_AGAIN = Backoff(first_s=2.0, max_s=15.0)
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.notifier")
@@ -46,13 +54,24 @@ Deliver = Callable[[Notification, float], Awaitable["DeliveryFailure | None"]]
 
 
 class Store(Protocol):
-    """The part of a state store that persists notified incidents."""
+    """The part of a state store that persists incidents."""
 
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState: ...
 
 
+class OwnStore(Store, Protocol):
+    """The store for the incidents that are local to an instance."""
+
+    async def read(self) -> StoredState: ...
+
+
+class _Retry(NamedTuple):
+    failures: int = 0
+    not_before_mono: float = -math.inf
+
+
 class AlertNotifier:
-    """A background task that groups alerts into incidents and delivers their notifications.
+    """The background tasks that turn alerts into incidents, and deliver their notifications.
 
     ``leads`` returns whether this instance holds the lease. ``own_store`` persists the incidents
     that are local to this instance. ``make_delivery`` creates the sender; the default uses
@@ -67,48 +86,99 @@ class AlertNotifier:
         coordinator: Coordinator,
         *,
         leads: Callable[[], bool],
-        own_store: Store,
+        own_store: OwnStore,
         alerts: Alerts,
         note: EventRecorder,
         make_delivery: Callable[[NotifyConfig, str], Awaitable[Deliver]] | None = None,
     ) -> None:
-        # The notified incidents in the stored state that all instances share.
-        self.known: tuple[Incident, ...] = ()
-        self._config = _config_if_enabled(config.notify)
         self._instance_id = config.instance_id
+        self._owner_id = config.owner_id or config.instance_id
         self._clock = clock
         self._status = status
         self._leads = leads
         self._shared_store = coordinator.store
         self._own_store = own_store
-        self._own_alerts = coordinator.own_alerts
         self._alerts = alerts
         self._note = note
         self._make_delivery = make_delivery or _make_delivery
+        self.incidents = IncidentTracker(
+            coordinator.own_alerts,
+            self._owner_id,
+            lambda: coordinator.cluster.view().term,
+            clock.now(),
+        )
+        self._config: NotifyConfig | None = None
         self._deliver: Deliver | None = None
-        self._shared: _StoredIncidentLog | None = None
-        self._failures = 0
-        self._failed_last: IncidentLog | None = None
-        self._not_before_mono = float("-inf")
+        self._failovers: FailoverLog | None = None
+        # The alerts of the latest status, and their problems.
+        self._problems: tuple[object, dict[Key, Problem]] = (None, {})
+        # By message id.
+        self._retries: dict[str, _Retry] = {}
+        # The end of the wait that the receiver asked for with Retry-After.
+        self._not_before_mono = -math.inf
+        self._has_work = trio.Event()
+        self._scope = trio.CancelScope()
+        self._configure(config.notify)
+
+    @property
+    def known(self) -> tuple[Incident, ...]:
+        """The incidents in the stored state that all instances share."""
+        return self.incidents.known
+
+    @known.setter
+    def known(self, incidents: tuple[Incident, ...]) -> None:
+        self.incidents.known = incidents
 
     def reconfigure(self, config: NotifyConfig | None) -> None:
-        config = _config_if_enabled(config)
-        if config != self._config:
-            self._config, self._deliver = config, None
-        self._not_before_mono = float("-inf")
-        if config is None:
+        self._configure(config)
+        self._retries, self._not_before_mono = {}, -math.inf
+        if self._config is None:
             self._alerts.clear(FAILED)
 
+    def _configure(self, config: NotifyConfig | None) -> None:
+        if config is not None:
+            name = config.installation or self._owner_id
+            config = replace(config, installation=name) if config.sends_alerts else None
+        if config != self._config:
+            self._config, self._deliver = config, None
+        is_wanted = config is not None and config.failovers
+        self._failovers = (self._failovers or FailoverLog()) if is_wanted else None
+
+    def observe(self, status: Status) -> None:
+        """Look for failovers in a new status, if they are to be notified."""
+        if self._failovers is not None:
+            self._failovers.observe(status, leads=self._leads())
+
     async def run(self) -> None:
-        """Send due notifications until cancelled."""
-        own: _StoredIncidentLog | None = None
+        """Track, store and notify incidents, until cancelled or stopped."""
+        with self._scope:
+            self.incidents.start(await self._load_own(), self._clock.now())
+            async with trio.open_nursery() as nursery:
+                for task in (
+                    self._track,
+                    self._deliver_due,
+                    partial(self._save, self._own_store, lambda: self.incidents.own),
+                    partial(self._save, self._shared_store, lambda: self.incidents.shared),
+                ):
+                    nursery.start_soon(self._keep_running, task)
+
+    def stop(self) -> None:
+        """End `run`, so that nothing is stored after the record of a clean shutdown."""
+        self._scope.cancel()
+
+    async def resolve_orphans(self) -> None:
+        """Resolve this instance's own incidents, before it stops and loses its state directory."""
+        for one in self.incidents.orphans() if self._config is not None else ():
+            why = f"{self._instance_id} has stopped; if the cause remains, a new incident follows"
+            message = Notification(one, "resolved", notes=(why,))
+            if await self._send(message):
+                self.incidents.own.forget(one.id)
+                await _record(self._own_store, self.incidents.own.incidents, is_logged=False)
+
+    async def _keep_running(self, task: Callable[[], Awaitable[None]]) -> None:
         while True:
-            await trio.sleep_until(next_tick(LOOK_S))
             try:
-                if own is None:
-                    told = await self._load_own()
-                    own = _StoredIncidentLog(IncidentLog(told, self._clock.now()), self._own_store)
-                await self._process_alerts(own)
+                await task()
             except Exception as error:
                 # A bug in notifications must not stop DNS failover.
                 log.exception("sending notifications failed: this is a bug in dnslb")
@@ -120,110 +190,132 @@ class AlertNotifier:
                 )
                 await trio.sleep(DEFECT_S)
 
-    async def _process_alerts(self, own: _StoredIncidentLog) -> None:
-        config, now = self._config, self._clock.now()
-        if config is None or not self._leads():
-            self._shared = None
-        elif self._shared is None:
-            self._shared = _StoredIncidentLog(IncidentLog(self.known, now), self._shared_store)
-        if config is None:
-            return
-        if self._deliver is None:
-            self._deliver = await self._make_delivery(config, self._instance_id)
-        problems = problems_in(self._status.value)
-        problems.pop((FAILED, FAILED), None)
-        ours = {key: row for key, row in problems.items() if key[0] in self._own_alerts}
-        own.incidents.update(ours, now)
-        books = [own]
-        if self._shared is not None:
-            others = {key: row for key, row in problems.items() if key not in ours}
-            self._shared.incidents.update(others, now)
-            books = [self._shared, own]
-        if now.mono >= self._not_before_mono:
-            await self._deliver_next([book.incidents for book in books], self._deliver)
-        for book in books:
-            await book.save()
-        if self._shared is not None:
-            self.known = self._shared.incidents.told
+    async def _track(self) -> None:
+        while True:
+            await trio.sleep_until(next_tick(LOOK_S))
+            status, incidents = self._status.value, self.incidents
+            if status.attention is not self._problems[0]:
+                self._problems = (status.attention, problems_in(status))
+            before = [one.incidents for one in incidents.logs]
+            notifies = self._config is not None
+            incidents.update(
+                self._problems[1], self._clock.now(), leads=self._leads(), notifies=notifies
+            )
+            if before != [one.incidents for one in incidents.logs] or any(self._due()):
+                self._wake()
+
+    def _wake(self) -> None:
+        self._has_work.set()
+        self._has_work = trio.Event()
+
+    # -------------------------------------------------------------------------------------- storing
 
     async def _load_own(self) -> tuple[Incident, ...]:
-        if self._config is None or not self._own_alerts:
-            return ()
         try:
-            return (await self._own_store.propose(())).incidents
+            return (await self._own_store.read()).incidents
         except StoreError as error:
-            log.warning(
-                "cannot load the notification state, so notifications may be repeated: %s", error
-            )
+            log.warning("cannot load the open incidents, so they may be notified again: %s", error)
             return ()
 
-    async def _deliver_next(self, logs: Sequence[IncidentLog], deliver: Deliver) -> None:
-        """Deliver one due notification, firing incidents before resolved ones.
+    async def _save(self, store: Store, current: Callable[[], IncidentLog | None]) -> None:
+        """Store the incidents of the ``current`` log whenever they change."""
+        has_failed = False
+        while True:
+            if (incidents := current()) is None or incidents.incidents == incidents.stored:
+                await self._has_work.wait()
+                continue
+            wanted = incidents.incidents
+            has_failed = not await _record(store, wanted, is_logged=has_failed)
+            if has_failed:
+                await trio.sleep(STORE_RETRY_S)
+            else:
+                incidents.stored = wanted
 
-        ``logs`` has the cluster's incidents and this instance's own. If a delivery from one log
-        failed, the other log goes first next time, so that one rejected notification does not block
-        both.
+    # ----------------------------------------------------------------------------------- delivering
+
+    def _due(self) -> Iterator[tuple[IncidentLog | None, Notification]]:
+        """Yield the undelivered messages, each with its incident's log if it has one."""
+        if self._config is not None:
+            now = self._clock.now()
+            yield from self.incidents.due(now, self._config.remind_every_s)
+            if self._failovers is not None and (message := self._failovers.due(now)):
+                yield None, message
+
+    async def _deliver_due(self) -> None:
+        """Deliver at most one message per second, which is all that some receivers accept.
+
+        Each message has its own backoff, so that one that is rejected does not block the rest.
         """
-        now = self._clock.now()
-        waiting = [(one, message) for one in logs if (message := one.next_message(now))]
-        if not waiting:
+        while True:
+            await self._has_work.wait()
+            due, mono = list(self._due()), self._clock.now().mono
+            self._retries = {one.id: self._retries.get(one.id, _Retry()) for _, one in due}
+            ready = [pair for pair in due if self._retries[pair[1].id].not_before_mono <= mono]
+            if ready and mono >= self._not_before_mono:
+                await self._attempt(*min(ready, key=lambda pair: self._rank(pair[1])))
+
+    def _rank(self, message: Notification) -> tuple[bool, int, int]:
+        severity = SEVERITIES.index(message.incident.severity)
+        return not _is_page(message), self._retries[message.id].failures, severity
+
+    async def _attempt(self, incidents: IncidentLog | None, message: Notification) -> None:
+        failures = self._retries[message.id].failures + 1
+        if await self._send(message):
+            # The receiver works again, so the other messages need not wait for their backoff.
+            self._retries = {id_: _Retry(one.failures) for id_, one in self._retries.items()}
+        elif message.state == "firing" or failures < TRIES_MAX:
+            backoff = _PAGE_AGAIN if _is_page(message) else _AGAIN
+            delay_s = backoff.delay_s(failures, random.random())
+            self._retries[message.id] = _Retry(failures, self._clock.now().mono + delay_s)
             return
-        incidents, message = min(
-            waiting, key=lambda pair: (pair[1].state != "firing", pair[0] is self._failed_last)
-        )
+        if incidents is not None:
+            self.incidents.delivered(incidents, message, self._clock.now())
+            self._wake()
+        elif self._failovers is not None:
+            self._failovers.done(self._clock.now())
+
+    async def _send(self, message: Notification) -> bool:
+        """Make one attempt to deliver a message, report the result, and return whether it did."""
+        config, deliver = self._config, self._deliver
+        assert config is not None
+        if deliver is None:
+            deliver = await self._make_delivery(config, self._instance_id)
+            self._deliver = deliver if config is self._config else None
         if message.state == "firing":
             impact = served_dns_message(self._status.value)["impact"]
             message = replace(message, impact=impact["sentence"])
         refused = await deliver(message, self._clock.now().wall)
         if refused is None:
-            self._failures, self._failed_last = 0, None
             self._alerts.clear(FAILED)
-            incidents.delivered(message, self._clock.now())
-            headline = message.headline
-            text = f"notification sent ({message.state}): {headline.label}{headline.with_others}"
+            state = "reminder" if message.is_reminder else message.state
+            text = f"notification sent ({state}): {message.incident.title}{message.with_others}"
             self._note("notified", text, incident=message.incident.id)
-            return
-        self._failures, self._failed_last = self._failures + 1, incidents
-        incidents.failed(message)
-        delay_s = max(_AGAIN.delay_s(self._failures, random.random()), refused.retry_after_s)
-        self._not_before_mono = self._clock.now().mono + delay_s
-        self._alert(
-            refused.why,
-            "check the [notify] settings and the receiver, then run dnslb notify test --config "
-            "FILE",
-        )
+        elif config is self._config:
+            self._not_before_mono = self._clock.now().mono + refused.retry_after_s
+            step = "check the [notify] settings and the receiver, then run dnslb notify test"
+            self._alert(refused.why, f"{step} --config FILE")
+        return refused is None
 
     def _alert(self, error: str, next_step: str) -> None:
         sentence = f"notifications cannot be delivered: {error}"
         self._alerts.put("warning", FAILED, FAILED, sentence, next_step)
 
 
-class _StoredIncidentLog:
-    """An incident log together with the store that persists it."""
-
-    def __init__(self, incidents: IncidentLog, store: Store) -> None:
-        self.incidents = incidents
-        self._store = store
-        self._saved = incidents.told
-
-    async def save(self) -> None:
-        if self.incidents.told == self._saved:
-            return
-        self._saved = self.incidents.told
-        try:
-            await self._store.propose((RecordIncidents(self._saved),))
-        except StoreError as error:
-            # Storing incidents fails while the cluster has members of an older release, so the
-            # error is only logged as info.
-            log.info(
-                "cannot store the notification state, so a restart may repeat notifications: %s",
-                error,
-            )
+def _is_page(message: Notification) -> bool:
+    is_new = message.state == "firing" and not message.is_reminder
+    return is_new and message.incident.severity == "critical"
 
 
-def _config_if_enabled(config: NotifyConfig | None) -> NotifyConfig | None:
-    """Return ``config`` if it configures a notification command or webhook, otherwise None."""
-    return config if config is not None and config.sends_alerts else None
+async def _record(store: Store, incidents: tuple[Incident, ...], *, is_logged: bool) -> bool:
+    """Store incidents, and return whether that worked. A failure is logged unless ``is_logged``."""
+    try:
+        await store.propose((RecordIncidents(incidents),))
+    except StoreError as error:
+        # This fails while the cluster has members of an older release, so it is no warning.
+        if not is_logged:
+            log.info("cannot store the open incidents, so a restart may repeat them: %s", error)
+        return False
+    return True
 
 
 async def _make_delivery(config: NotifyConfig, instance_id: str) -> Deliver:

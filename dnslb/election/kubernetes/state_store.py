@@ -57,7 +57,7 @@ from dnslb.errors import (
 )
 from dnslb.model.election.lease import Lease, next_epoch
 from dnslb.model.state.stored_state import StateChange, StoredState
-from dnslb.model.views.status import Severity
+from dnslb.model.views.status import AlertFacts, Severity
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, PublishState
@@ -598,4 +598,6 @@ class KubernetesStateStore:
             self._alerts.clear(NOTICE)
         else:
             severity, sentence, step = shown
-            self._alerts.put(severity, NOTICE, f"{self._namespace}/{self._name}", sentence, step)
+            subject = f"{self._namespace}/{self._name}"
+            facts = AlertFacts(causes=((Kind.KUBERNETES, subject),))
+            self._alerts.put(severity, NOTICE, subject, sentence, step, facts)

@@ -76,6 +76,8 @@ class AlertFacts(NamedTuple):
     """The kind and subject of each alert that would explain this one; "" matches any subject."""
     failed: tuple[str, ...] = ()
     """For a blocked failover, the failed addresses that clients still get."""
+    is_refusal: bool = False
+    """Whether ``provider_error`` is a refusal, which retrying alone will not fix."""
 
 
 NO_FACTS = AlertFacts()

@@ -138,3 +138,18 @@ def test_a_webhook_may_have_no_headers(loader: Loader) -> None:
     notify = loader.load(text).notify
     assert notify is not None
     assert notify.webhook_headers == ()
+
+
+def test_optional_messages_are_off_unless_set(loader: Loader) -> None:
+    text = '[notify]\ncommand = "sh"\n'
+    plain = loader.load(text).notify
+    assert (plain.remind_every_s, plain.failovers, plain.manual_url) == (None, False, None)
+    text += 'remind-every = "4h"\nfailovers = true\nmanual-url = "https://example.org/docs/"\n'
+    notify = loader.load(f'{text}installation = "prod eu"').notify
+    assert (notify.remind_every_s, notify.failovers) == (4 * 3600, True)
+    assert (notify.installation, notify.manual_url) == ("prod eu", "https://example.org/docs")
+
+
+def test_message_settings_without_a_receiver_cause_a_warning(loader: Loader) -> None:
+    warnings = loader.warnings('[notify]\nheartbeat = "https://example.org/"\nfailovers = true')
+    assert any(one.endswith("has no effect without command or webhook") for one in warnings)

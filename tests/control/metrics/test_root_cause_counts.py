@@ -1,6 +1,7 @@
-"""`dnslb_alerts` has one series for each kind of root cause."""
+"""`dnslb_alerts` has one series for each kind of root cause, `dnslb_incident` for each incident."""
 
-from dnslb.control.metrics.alerts import root_cause_counts
+from dnslb.control.metrics.alerts import INCIDENTS_MAX, incident_series, root_cause_counts
+from dnslb.model.state.notified_incidents import Incident
 from tests.dnslbctl.pages.test_alert_groups import WWW, healthy, linked, unmanaged
 
 
@@ -19,3 +20,14 @@ def test_many_alerts_of_a_kind_are_one_series_with_their_number():
 def test_second_alert_of_a_kind_does_not_start_a_new_series():
     alerts = linked(unmanaged(2)).attention
     assert root_cause_counts(alerts[:1]).keys() == root_cause_counts(alerts).keys()
+
+
+def test_incident_series_are_bounded_and_only_a_critical_incident_displaces_another():
+    def incident(id_, severity, scope="cluster"):
+        return scope, Incident(id_, severity, 0.0, "x" * 1000, (("a", "b", severity),), kind="a")
+
+    warnings = [incident(str(n), "warning") for n in range(INCIDENTS_MAX + 5)]
+    others = [incident("page", "critical"), incident("own", "warning", "instance")]
+    series = incident_series(warnings + others)
+    assert {labels[0] for labels in series} == {"page", "own", *map(str, range(INCIDENTS_MAX - 1))}
+    assert {len(labels[-1]) for labels in series} == {300}

@@ -14,7 +14,8 @@ from trio.testing import MockClock
 
 from dnslb.daemon.alerting.log import AlertLog
 from dnslb.daemon.alerting.log_throttle import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
-from dnslb.daemon.notify.incidents import IncidentLog, problems_in
+from dnslb.daemon.notify.incidents import IncidentLog
+from dnslb.daemon.notify.problems import problems_in
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.daemon.observe.logs import set_up_logging
 from dnslb.decide.controller import Controller
@@ -131,10 +132,9 @@ def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
     bench.show(outage)
     rows = (outage, alert("critical", "all-down")._replace(part_of="192.0.2.1"))
     incidents = IncidentLog((), Now(0, 0, 0))
-    incidents.update(problems_in(replace(bench.status, attention=rows)), Now(0, 0, 0))
-    message = incidents.next_message(Now(60, 60, 60))
-    assert message is not None
-    assert message.headline.label == f"outage ({WWW})"
+    for second in range(10):
+        incidents.update(problems_in(replace(bench.status, attention=rows)), Now(second, 0, 0))
+    assert [one.title for one in incidents.incidents] == [f"outage ({WWW})"]
     bench.status = replace(bench.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
     assert brief(bench.show()) == [f"info alert resolved: outage ({WWW})"]
 

@@ -22,7 +22,7 @@ from dnslb.config.syntax.value_parsing import Secret, read_secret
 from dnslb.config.tables.notify import NotifyConfig, with_login
 from dnslb.daemon.notify import delivery
 from dnslb.daemon.notify.delivery import Delivery, WebhookClient, build_payload, signature
-from dnslb.daemon.notify.incidents import Headline, Notification
+from dnslb.daemon.notify.incidents import Notification
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import StatusAlert
@@ -30,9 +30,11 @@ from tests.doubles.pki import Authority
 from tests.tidy import ROOT
 
 ROW = StatusAlert("critical", "all-down", "www", 1000.0, "www is down: a & b", "dnslbctl why www")
-INCIDENT = Incident("5f0c", "critical", 1000.0, "www is down: a & b", ())
+INCIDENT = Incident(
+    "5f0c", "critical", 1000.0, "www is down: a & b", (), "outage (www)", "outage", others=2
+)
 FIRING = Notification(INCIDENT, "firing", (ROW,))
-RESOLVED = Notification(INCIDENT, "resolved", headline=Headline("outage (www)", 2))
+RESOLVED = Notification(INCIDENT, "resolved")
 KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 EXAMPLES = dict(
     re.findall(
@@ -172,9 +174,12 @@ async def test_a_webhook_gets_a_signed_message() -> None:
         "state": "firing",
         "severity": "critical",
         "summary": "www is down: a & b",
-        "title": "all endpoints down (www)",
+        "title": "outage (www)",
+        "installation": "fra-1",
+        "manual": "",
+        "reminder": False,
         "impact": "",
-        "text": "critical: all endpoints down (www)\n  www is down: a & b\n"
+        "text": "critical: all endpoints down (www) [fra-1]\n  www is down: a & b\n"
         "  next: dnslbctl why www",
         "instance_id": "fra-1",
         "since": "1970-01-01T00:16:40Z",
@@ -283,10 +288,12 @@ async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
     assert sent == [b"kim:old", b"kim:new"]
 
 
-def test_message_id_changes_with_state_and_problems() -> None:
-    worse = replace(INCIDENT, problems=(("all-down", "www", "critical"),))
-    ids = {FIRING.id, RESOLVED.id, Notification(worse, "firing", (ROW,)).id}
-    assert len(ids) == 3
+def test_message_id_changes_with_each_message_but_not_between_retries() -> None:
+    changes = ({"severity": "warning"}, {"sent_wall": 1.0}, {"since_wall": 1.0})
+    later = [replace(FIRING, incident=replace(INCIDENT, **change)) for change in changes]
+    assert len({one.id for one in (FIRING, RESOLVED, *later)}) == 5
+    grown = replace(INCIDENT, problems=(("all-down", "api", "critical"),))
+    assert replace(FIRING, incident=grown).id == FIRING.id
     assert Notification(INCIDENT, "firing").id == FIRING.id
 
 
@@ -334,6 +341,30 @@ def test_long_messages_are_cut() -> None:
     assert str(content["text"]).endswith("and 30 more alerts; see dnslbctl status")
 
 
+def test_settings_name_the_installation_and_link_the_manual() -> None:
+    base = "https://wiki.example.org/dnslb/docs"
+    step = "see docs/providers/bind.md#keys, not /srv/docs/notes.md"
+    message = Notification(INCIDENT, "firing", (ROW._replace(next=step),), is_reminder=True)
+    content = build_payload(message, "fra-1", 0.0, NotifyConfig(installation="eu", manual_url=base))
+    linked = f"see {base}/providers/bind.md#keys, not /srv/docs/notes.md"
+    assert str(content["text"]).splitlines() == [
+        "reminder: critical: all endpoints down (www) [eu]",
+        "  www is down: a & b",
+        f"  next: {linked}",
+        f"manual: {base}/reference/alerts.md#outage",
+    ]
+    assert content["problems"][0]["next"] == linked
+    assert (content["installation"], content["reminder"]) == ("eu", True)
+    assert content["manual"] == f"{base}/reference/alerts.md#outage"
+    plain = build_payload(message, "fra-1", 0.0)
+    assert (plain["manual"], plain["problems"][0]["next"]) == ("", step)
+
+
+def test_incident_without_current_alerts_is_described_by_its_summary() -> None:
+    text = build_payload(Notification(INCIDENT, "firing"), "fra-1", 0.0)["text"]
+    assert text == "critical: outage (www) [fra-1]\n  www is down: a & b"
+
+
 # ------------------------------------------------------------------------------------- commands
 
 
@@ -347,7 +378,7 @@ async def test_a_command_gets_the_message_and_no_secrets(
     assert await deliver(config, RESOLVED, 1762.0) is None
     message = json.loads((tmp_path / "message").read_text())
     assert message["text"] == (
-        "resolved: outage (www) and 2 other alerts; first raised at 1970-01-01T00:16:40Z"
+        "resolved: outage (www) and 2 other alerts; first raised at 1970-01-01T00:16:40Z [fra-1]"
     )
     variables = (tmp_path / "env").read_text()
     assert "DNSLB_STATE=resolved\n" in variables
@@ -395,7 +426,7 @@ async def test_documented_slack_example_delivers_message(tmp_path: Path) -> None
         config = example("Slack", tmp_path, place[0], url)
         assert await deliver(config, FIRING) is None
     text = json.loads(received.bodies[0])["text"]
-    assert text.startswith("critical: all endpoints down (www)\n  www is down: a &amp; b\n")
+    assert text.startswith("critical: all endpoints down (www) [fra-1]\n  www is down: a &amp; b\n")
 
 
 def pagerduty(body: dict[str, object]) -> tuple[int, str]:
@@ -443,7 +474,9 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
         assert place is not None
         assert await deliver(example("Teams", tmp_path, place[0], url), FIRING) is None
     (block,) = json.loads(received.bodies[0])["attachments"][0]["content"]["body"]
-    assert block["text"].startswith("critical: all endpoints down (www)\n\n  www is down: a & b")
+    assert block["text"].startswith(
+        "critical: all endpoints down (www) [fra-1]\n\n  www is down: a & b"
+    )
 
 
 async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""When incidents are notified: a burst becomes one message, and nothing is sent twice."""
+"""When incidents open and resolve: one per cause, after its hold-down, and never twice."""
 
 from __future__ import annotations
 
@@ -7,43 +7,46 @@ from collections.abc import Iterable
 
 import pytest
 
-from dnslb.daemon.notify.incidents import (
-    BURST_S_MAX,
-    CALM_S,
-    GONE_S,
-    PAUSE_S,
-    RESOLVED_TRIES_MAX,
-    START_S,
-    WARNING_S,
-    IncidentLog,
-    Notification,
-    problems_in,
-)
+from dnslb.daemon.notify.hold_down import CRITICAL_S, WARNING_S
+from dnslb.daemon.notify.incidents import GONE_S, START_S, IncidentLog, Notification
+from dnslb.daemon.notify.problems import problems_in
+from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import Severity, Status, StatusAlert
-from tests.doubles.operations import picture, row as told_row
+from dnslb.model.views.status import DNS_SERVER, AlertFacts, Severity, StatusAlert
+from tests.doubles.operations import picture
 
 DOWN, SILENT = ("all-down", "www"), ("agent-silent", "fra-1")
+ZONE, SERVER = ("zone-error", "example.org"), ("server-silent", DNS_SERVER)
+BLOCKED = ("failover-blocked", "www")
+FROZEN = {"provider_error": "the zone is frozen", "is_refusal": True}
 
 
 class Scene:
     """Polls once a second, as the daemon does, and delivers each message unless ``broken``."""
 
-    def __init__(self, told: Iterable[Incident] = ()) -> None:
+    def __init__(self, stored: Iterable[Incident] = ()) -> None:
         self.mono = 1000.0
         self.rows: dict[tuple[str, str], StatusAlert] = {}
         self.messages: list[Notification] = []
         self.broken = False
-        self.log = IncidentLog(told, self.now)
+        self.remind_s: float | None = None
+        self.log = IncidentLog(stored, self.now)
 
     @property
     def now(self) -> Now:
         return Now(self.mono, self.mono, self.mono)
 
-    def begin(self, *keys: tuple[str, str], severity: Severity = "critical") -> None:
+    def begin(
+        self,
+        *keys: tuple[str, str],
+        severity: Severity = "critical",
+        part_of: str | None = None,
+        **facts: object,
+    ) -> None:
         for kind, subject in keys:
-            row = StatusAlert(severity, kind, subject, self.mono, f"{subject}: {kind}", "look")
+            sentence, about = f"{subject}: {kind}", AlertFacts(**facts)
+            row = StatusAlert(severity, kind, subject, self.mono, sentence, "look", part_of, about)
             self.rows[kind, subject] = row
 
     def end(self, *keys: tuple[str, str]) -> None:
@@ -53,14 +56,11 @@ class Scene:
     def wait(self, seconds: float) -> list[str]:
         """Advance time, and return the notifications that were sent meanwhile."""
         before = len(self.messages)
+        problems = problems_in(picture(attention=link_to_root_causes(self.rows.values(), {})))
         for _ in range(round(seconds)):
             self.mono += 1
-            self.log.update(dict(self.rows), self.now)
-            if (message := self.log.next_message(self.now)) is None:
-                continue
-            if self.broken:
-                self.log.failed(message)
-            else:
+            self.log.update(problems, self.now)
+            for message in [] if self.broken else list(self.log.due(self.now, self.remind_s)):
                 self.log.delivered(message, self.now)
                 self.messages.append(message)
         return [f"{one.state} {one.incident.summary}" for one in self.messages[before:]]
@@ -73,60 +73,23 @@ def scene() -> Scene:
     return scene
 
 
-def test_alert_burst_yields_one_firing_and_one_resolved_message(scene: Scene) -> None:
-    names = [("all-down", f"www{n}") for n in range(15)]
-    for name in names:
-        scene.begin(name)
-        assert scene.wait(1) == []
-    scene.begin(SILENT, severity="warning")
-    assert scene.wait(WARNING_S) == ["firing www0: all-down (and 15 other alerts)"]
-    scene.end(*names)
-    assert scene.wait(2 * GONE_S) == []
-    scene.end(SILENT)
-    assert scene.wait(2 * GONE_S) == ["resolved www0: all-down (and 15 other alerts)"]
-    assert scene.messages[0].incident.id == scene.messages[1].incident.id
-    assert {one.headline for one in scene.messages} == {("all endpoints down (www0)", 15)}
-    assert scene.log.told == ()
-
-
-def test_resolved_message_names_its_alert_after_a_restart(scene: Scene) -> None:
-    scene.begin(SILENT, severity="warning")
-    scene.begin(DOWN)
-    scene.wait(WARNING_S)
-    later = Scene(scene.log.told)
-    later.wait(START_S + GONE_S)
-    (resolved,) = later.messages
-    assert (resolved.state, resolved.headline) == ("resolved", ("all endpoints down (www)", 1))
-
-
 @pytest.mark.parametrize("grouped_alike", [True, False])
 def test_outage_is_one_incident_and_not_renotified_by_next_leader(grouped_alike: bool) -> None:
-    def status(cause: str) -> Status:
-        outage = told_row("critical", "outage", cause)._replace(sentence="26 of 40 endpoints died")
-        effects = [told_row("critical", "all-down", "www"), told_row("warning", "site-down", "fra")]
-        return picture(attention=(outage, *(one._replace(part_of=cause) for one in effects)))
+    def fail(scene: Scene, cause: str) -> None:
+        scene.begin(("outage", cause))
+        scene.begin(DOWN, part_of=cause)
+        scene.begin(("site-down", "fra"), severity="warning", part_of=cause)
 
     scene = Scene()
-    scene.rows = problems_in(status("192.0.2.1"))
-    scene.wait(PAUSE_S)
-    assert [message.incident.summary for message in scene.messages] == ["26 of 40 endpoints died"]
-    assert [one.subject for one in scene.messages[0].rows] == ["192.0.2.1"]
-    later = Scene(scene.log.told)
-    later.rows = problems_in(status("192.0.2.1" if grouped_alike else "192.0.2.7"))
-    assert later.wait(START_S + PAUSE_S) == []
-
-
-def test_continuous_alert_burst_is_still_notified(scene: Scene) -> None:
-    for n in range(120):
-        scene.begin(("all-down", f"www{n}"))
-        scene.wait(1)
-    assert len(scene.messages) == 2
-    scene.wait(PAUSE_S)
-    assert sum(len(message.rows) for message in scene.messages) == 120
+    fail(scene, "192.0.2.1")
+    assert scene.wait(2 * WARNING_S) == ["firing 192.0.2.1: outage"]
+    later = Scene(scene.log.incidents)
+    fail(later, "192.0.2.1" if grouped_alike else "192.0.2.7")
+    assert later.wait(2 * START_S) == []
 
 
 @pytest.mark.parametrize(
-    ("severity", "lasts_s"), [("critical", CALM_S - 2), ("warning", WARNING_S - 2)]
+    ("severity", "lasts_s"), [("critical", CRITICAL_S - 2), ("warning", WARNING_S - 2)]
 )
 def test_short_lived_alert_is_not_notified(
     scene: Scene, severity: Severity, lasts_s: float
@@ -146,39 +109,16 @@ def test_flapping_alert_is_notified_once(scene: Scene) -> None:
     assert len(scene.messages) == 1
     assert scene.wait(GONE_S) == ["resolved www: all-down"]
     scene.begin(DOWN)
-    assert scene.wait(PAUSE_S) == ["firing www: all-down"]
-
-
-def test_escalated_warning_is_renotified_with_same_incident_id(scene: Scene) -> None:
-    scene.begin(SILENT, DOWN, severity="warning")
-    scene.wait(WARNING_S + 1)
-    scene.begin(DOWN)
-    assert scene.wait(CALM_S + 1) == ["firing www: all-down (and 1 other alert)"]
-    first, second = (message.incident for message in scene.messages)
-    assert (first.id, first.severity, second.severity) == (second.id, "warning", "critical")
-    scene.begin(DOWN, severity="warning")
-    scene.wait(2 * GONE_S)
-    scene.begin(DOWN)
-    assert scene.wait(2 * GONE_S) == []
-
-
-def test_later_alert_for_another_name_is_a_new_incident(scene: Scene) -> None:
-    scene.begin(DOWN)
-    scene.wait(2 * PAUSE_S)
-    scene.begin(("unknown", "www"), severity="warning")  # known to be failing
-    scene.begin(("all-down", "api"))
-    assert scene.wait(2 * PAUSE_S) == ["firing api: all-down"]
-    first, second = (message.incident.id for message in scene.messages)
-    assert first != second
+    assert scene.wait(GONE_S) == ["firing www: all-down"]
 
 
 def test_alerts_covered_by_overflow_entry_are_not_renotified(scene: Scene) -> None:
     scene.begin(("all-down", "more"), *(("all-down", f"www{n}") for n in range(100)))
-    scene.wait(PAUSE_S)
+    scene.wait(GONE_S)
     scene.end(*(("all-down", f"www{n}") for n in range(50)))
     scene.begin(*(("all-down", f"api{n}") for n in range(50)))
     scene.wait(2 * GONE_S)
-    assert len(scene.log.told[0].problems) == 1  # or what is stored would grow all the time
+    assert len(scene.log.incidents[0].problems) == 101  # or what is stored would keep growing
     scene.end(("all-down", "more"))
     scene.begin(("all-down", "last"))
     scene.wait(2 * GONE_S)
@@ -188,41 +128,225 @@ def test_alerts_covered_by_overflow_entry_are_not_renotified(scene: Scene) -> No
     assert [message.state for message in scene.messages] == ["firing", "resolved"]
 
 
+def test_restart_neither_renotifies_nor_resolves_early(scene: Scene) -> None:
+    scene.begin(DOWN)
+    scene.wait(GONE_S)
+    after = Scene(scene.log.incidents)
+    assert after.wait(GONE_S + 5) == []  # nothing is known yet
+    after.begin(DOWN)
+    assert after.wait(2 * START_S) == []
+    later = Scene(scene.log.incidents)
+    assert later.wait(START_S + 5) == ["resolved www: all-down"]
+
+
+def test_critical_alerts_of_one_hold_down_share_an_incident_and_later_ones_do_not(scene) -> None:
+    names = [("all-down", f"www{n}") for n in range(15)]
+    for name in names:
+        scene.begin(name)
+        scene.wait(1)
+    scene.wait(CRITICAL_S)
+    assert [len(message.rows) for message in scene.messages] == [10, 5]
+    scene.end(*names[:10])
+    assert scene.wait(GONE_S - 1) == []
+    assert scene.wait(1) == ["resolved www0: all-down (and 9 other alerts)"]
+    assert scene.messages[0].incident.id == scene.messages[2].incident.id
+
+
+@pytest.mark.parametrize("released", ["old", "www"])
+def test_unrelated_warning_does_not_keep_a_page_open(scene: Scene, released: str) -> None:
+    scene.begin(("released", released), severity="warning")
+    scene.wait(3)
+    scene.begin(DOWN)
+    assert scene.wait(15) == ["firing www: all-down"]
+    scene.end(DOWN)
+    assert scene.wait(GONE_S) == [f"firing {released}: released", "resolved www: all-down"]
+
+
+def test_warnings_share_an_incident_only_if_alike_and_simultaneous(scene: Scene) -> None:
+    scene.begin(("released", "a"), ("released", "b"), SILENT, severity="warning")
+    scene.wait(30)
+    scene.begin(("released", "c"), severity="warning")
+    assert scene.wait(WARNING_S) == [
+        "firing a: released (and 1 other alert)",
+        "firing fra-1: agent-silent",
+        "firing c: released",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("times", "pause_s", "pages"), [(2, 20, 0), (3, 20, 1), (10, 20, 1), (10, 30, 0)]
+)
+def test_hold_down_counts_the_total_time_within_a_minute(scene, times, pause_s, pages) -> None:
+    for _ in range(times):
+        scene.begin(DOWN)
+        scene.wait(4)
+        scene.end(DOWN)
+        scene.wait(pause_s)
+    assert [one.state for one in scene.messages] == ["firing"] * pages
+
+
+def test_escalated_warning_is_sent_again_under_its_id_and_only_once(scene: Scene) -> None:
+    scene.begin(ZONE, severity="warning")
+    scene.wait(WARNING_S)
+    scene.begin(ZONE)
+    assert scene.wait(CRITICAL_S) == ["firing example.org: zone-error"]
+    first, second = scene.messages
+    assert first.id != second.id
+    assert first.incident.id == second.incident.id
+    assert (first.incident.severity, second.incident.severity) == ("warning", "critical")
+    for severity in ("warning", "critical"):
+        scene.begin(ZONE, severity=severity)
+        assert scene.wait(2 * GONE_S) == []
+
+
 def test_alert_more_severe_than_overflow_entry_is_notified(scene: Scene) -> None:
     scene.begin(("zone-error", "more"), ("zone-error", "a"), severity="warning")
     scene.wait(WARNING_S + 1)
     scene.begin(("zone-error", "b"))
-    assert scene.wait(CALM_S + 1) == ["firing b: zone-error (and 1 other alert)"]
+    assert scene.wait(CRITICAL_S) == ["firing b: zone-error"]
 
 
-def test_restart_neither_renotifies_nor_resolves_early(scene: Scene) -> None:
-    scene.begin(DOWN)
-    scene.wait(PAUSE_S)
-    after = Scene(scene.log.told)
-    assert after.wait(GONE_S + 5) == []  # nothing is known yet
-    after.begin(DOWN)
-    assert after.wait(2 * START_S) == []
-    later = Scene(scene.log.told)
-    assert later.wait(START_S + 5) == ["resolved www: all-down"]
+def test_later_effects_of_a_notified_cause_are_not_notified(scene: Scene) -> None:
+    scene.begin(SERVER, server="ns1:53")
+    assert len(scene.wait(CRITICAL_S)) == 1
+    for severity in ("warning", "critical"):
+        scene.begin(ZONE, severity=severity, server="ns1:53", provider_error="timeout")
+        assert scene.wait(100) == []
+    scene.begin(BLOCKED, causes=(ZONE,))
+    assert scene.wait(100) == []
+    scene.end(SERVER)  # The zone still shows its last error.
+    assert scene.wait(30) == []
+    scene.end(ZONE, BLOCKED)
+    assert scene.wait(GONE_S) == [f"resolved {DNS_SERVER}: server-silent"]
 
 
-def test_undelivered_incident_still_gets_resolved_message(scene: Scene) -> None:
+@pytest.mark.parametrize("is_thawed", [True, False])
+def test_new_cause_with_the_same_effects_is_a_new_incident(scene: Scene, is_thawed: bool) -> None:
+    scene.begin(ZONE, **FROZEN)
+    scene.begin(BLOCKED, causes=(ZONE,), **FROZEN)
+    assert scene.wait(30) == ["firing example.org: zone-error"]
+    if is_thawed:
+        scene.end(ZONE, BLOCKED)
+        scene.wait(5)
+    scene.begin(ZONE, severity="warning", server="ns1:53", provider_error="connection refused")
+    scene.wait(1)
+    scene.begin(SERVER, server="ns1:53")
+    scene.begin(BLOCKED, causes=(ZONE,))
+    assert scene.wait(CRITICAL_S) == [f"firing {DNS_SERVER}: server-silent"]
+    assert scene.wait(GONE_S) == ["resolved example.org: zone-error"] * is_thawed
+
+
+def test_effect_that_outlasts_its_cause_for_another_reason_is_a_new_incident(scene) -> None:
+    scene.begin(SERVER, ZONE, server="ns1:53")
+    scene.wait(30)
+    scene.end(SERVER)
+    scene.begin(ZONE, **FROZEN)
+    assert scene.wait(GONE_S) == [
+        "firing example.org: zone-error",
+        f"resolved {DNS_SERVER}: server-silent",
+    ]
+
+
+def test_other_alert_with_the_same_error_joins_also_after_a_leader_change(scene: Scene) -> None:
+    scene.begin(ZONE, **FROZEN)
+    scene.wait(30)
+    later = Scene(scene.log.incidents)
+    later.begin(("not-ready", "www"), provider_error=FROZEN["provider_error"])
+    assert later.wait(3 * START_S) == []
+
+
+@pytest.mark.parametrize("is_refusal", [True, False])
+def test_second_zone_has_its_own_incident_only_if_the_provider_refuses(scene, is_refusal) -> None:
+    scene.begin(ZONE, provider_error="error 1", is_refusal=is_refusal)
+    scene.wait(30)
+    scene.begin(("zone-errors", "zones"), provider_error="error 1", is_refusal=is_refusal)
+    scene.begin(("zone-error", "example.net"), provider_error="error 2", is_refusal=is_refusal)
+    assert scene.wait(30) == ["firing example.net: zone-error"] * is_refusal
+    scene.end(ZONE, ("zone-errors", "zones"))
+    assert scene.wait(2 * GONE_S) == ["resolved example.org: zone-error"] * is_refusal
+
+
+def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(scene) -> None:
+    scene.begin(BLOCKED)
+    scene.wait(30)
+    scene.begin(ZONE, provider_error="timeout")
+    scene.begin(BLOCKED, causes=(ZONE,))
+    scene.wait(300)
+    first, second = scene.messages
+    assert first.incident.id == second.incident.id
+    assert first.id != second.id
+    assert [row.kind for row in second.rows] == ["zone-error"]
+
+
+def test_page_for_a_blocked_failover_does_not_wait_for_its_obstacle(scene: Scene) -> None:
+    paused = ("paused", "everything")
+    scene.begin(paused, severity="warning")
+    scene.wait(WARNING_S)
+    scene.begin(BLOCKED, causes=(paused,))
+    assert scene.wait(300) == ["firing www: failover-blocked"]
+    scene.end(BLOCKED)
+    assert scene.wait(300) == ["resolved www: failover-blocked"]
+
+
+def test_state_store_and_its_cause_are_one_problem(scene: Scene) -> None:
+    scene.begin(("kubernetes", "dns/dnslb"))
+    scene.begin(("kubernetes-state", "dns/dnslb"), causes=(("kubernetes", "dns/dnslb"),))
+    scene.begin(("state-store", "state"), causes=(("kubernetes-state", ""),))
+    assert scene.wait(30) == ["firing dns/dnslb: kubernetes"]
+
+
+def test_delayed_notification_names_alerts_that_have_just_ended(scene: Scene) -> None:
     scene.broken = True
     scene.begin(DOWN)
-    scene.wait(2 * PAUSE_S)
+    scene.wait(CRITICAL_S)
     scene.end(DOWN)
     scene.wait(10)
     scene.broken = False
-    assert scene.wait(2 * GONE_S) == ["resolved www: all-down"]
+    assert scene.wait(GONE_S) == ["firing www: all-down", "resolved www: all-down"]
+    assert [row.subject for row in scene.messages[0].rows] == ["www"]
 
 
-def test_resolved_message_retries_are_limited(scene: Scene) -> None:
-    scene.begin(DOWN)
-    scene.wait(PAUSE_S)
-    scene.end(DOWN)
+def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(scene: Scene) -> None:
     scene.broken = True
-    scene.wait(GONE_S + RESOLVED_TRIES_MAX + 1)
-    assert scene.log.told == ()
+    scene.begin(DOWN)
+    scene.wait(30)
+    (message,) = scene.log.due(scene.now)
+    later = Scene(scene.log.incidents)
+    assert later.wait(1) == ["firing www: all-down"]
+    assert later.messages[0].id == message.id
+
+
+def test_escalation_during_a_delivery_is_not_lost(scene: Scene) -> None:
+    scene.broken = True
+    scene.begin(ZONE, severity="warning")
+    scene.wait(WARNING_S)
+    (warning,) = scene.log.due(scene.now)
+    scene.begin(ZONE)
+    scene.wait(CRITICAL_S)
+    scene.log.delivered(warning, scene.now)
+    assert [one.incident.severity for one in scene.log.due(scene.now)] == ["critical"]
+
+
+def test_only_critical_incidents_are_repeated_and_only_on_request(scene: Scene) -> None:
+    scene.begin(DOWN)
+    scene.begin(SILENT, severity="warning")
+    assert len(scene.wait(1000)) == 2
+    scene.remind_s = 600
+    assert scene.wait(700) == ["firing www: all-down"] * 2
+    first, _, *reminders = scene.messages
+    assert all(one.is_reminder and one.incident.id == first.incident.id for one in reminders)
+    assert len({one.id for one in scene.messages}) == 4
+
+
+def test_incident_of_an_older_release_continues_and_resolves() -> None:
+    problems = ((*SERVER, "critical"), (*ZONE, "critical"))
+    scene = Scene([Incident("5f0c", "critical", 900.0, "no response", problems)])
+    scene.begin(SERVER, ZONE)
+    assert scene.wait(2 * START_S) == []
+    scene.rows.clear()
+    assert scene.wait(GONE_S) == ["resolved no response"]
+    resolved = scene.messages[0].incident
+    assert (resolved.id, resolved.title, resolved.others) == ("5f0c", "DNS server unreachable", 1)
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -230,36 +354,20 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
     chance = random.Random(seed)
     scene, since = Scene(), {}
     kinds, subjects = ("all-down", "zone-error"), ("a", "b", "c", "more")
-    for _ in range(1500):
-        if chance.random() < 0.1:
-            key = (chance.choice(kinds), chance.choice(subjects))
-            if key in scene.rows:
-                scene.end(key)
-            else:
-                scene.begin(key, severity=chance.choice(("critical", "warning")))
-                since[key] = scene.mono
-        scene.wait(1)
-        told = {problem[:2]: problem[2] for one in scene.log.told for problem in one.problems}
-        assert len(told) == sum(len(one.problems) for one in scene.log.told)
+    for _ in range(300):
+        key = (chance.choice(kinds), chance.choice(subjects))
+        if key in scene.rows:
+            scene.end(key)
+        else:
+            scene.begin(key, severity=chance.choice(("critical", "warning")))
+            since[key] = scene.mono
+        scene.wait(chance.randint(1, 20))
+        told = {p[:2]: p[2] for one in scene.log.incidents for p in one.problems}
+        assert len(told) == sum(len(one.problems) for one in scene.log.incidents)
         for key, row in scene.rows.items():
-            if row.severity == "critical" and scene.mono - since[key] > PAUSE_S + BURST_S_MAX:
-                assert told.get(key, told.get((key[0], "more"))) == "critical"
-
-
-@pytest.mark.parametrize("effect", [("zone-error", "example.org"), ("failover-blocked", "www")])
-def test_later_effect_of_a_notified_cause_is_not_notified_again(scene, effect) -> None:
-    cause = ("server-silent", "the DNS server")
-    scene.begin(cause)
-    assert len(scene.wait(CALM_S + 1)) == 1
-    for severity in ("warning", "critical"):
-        scene.rows[effect] = scene.rows[cause]._replace(severity=severity)
-        assert scene.wait(300) == []
-    scene.end(cause, effect)
-    assert scene.wait(300) == ["resolved the DNS server: server-silent"]
-
-
-def test_critical_effect_of_a_notified_warning_is_notified(scene) -> None:
-    scene.begin(SILENT, severity="warning")
-    assert len(scene.wait(WARNING_S + 1)) == 1
-    scene.rows[DOWN] = scene.rows[SILENT]._replace(severity="critical")
-    assert len(scene.wait(CALM_S + 1)) == 1
+            if row.severity == "critical" and scene.mono - since[key] >= CRITICAL_S:
+                assert "critical" in (told.get(key), told.get((key[0], "more")))
+    scene.rows.clear()
+    scene.wait(GONE_S)
+    states = {one.incident.id: one.state for one in scene.messages}
+    assert set(states.values()) == {"resolved"}

@@ -7,15 +7,18 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from types import SimpleNamespace
 
+import pytest
 import trio
 from trio.testing import MockClock
 
 from dnslb.config.tables.notify import NotifyConfig
+from dnslb.control.metrics.alerts import incident_series
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.delivery import DeliveryFailure
-from dnslb.daemon.notify.incidents import CALM_S, GONE_S, START_S, Notification
-from dnslb.daemon.notify.notifier import FAILED, AlertNotifier, Deliver
+from dnslb.daemon.notify.hold_down import CRITICAL_S
+from dnslb.daemon.notify.incidents import GONE_S, START_S, Notification
+from dnslb.daemon.notify.notifier import FAILED, TRIES_MAX, AlertNotifier, Deliver
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.errors import StoreError
@@ -27,7 +30,8 @@ from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 
 CONFIG = NotifyConfig(command=("notify",))
-DOWN, NO_LEADER = ("all-down", "www"), ("no-leader", "n1")
+DOWN, NO_LEADER = ("all-down", "www"), ("raft-no-leader", "n1")
+LEASE = ("kubernetes", "dns/dnslb")
 
 
 def no_status() -> Status:
@@ -41,9 +45,14 @@ class Store:
     def __init__(self) -> None:
         self.state = StoredState()
         self.error: str | None = None
+        self.takes_s = 0.0
+
+    async def read(self) -> StoredState:
+        await trio.lowlevel.checkpoint()
+        return self.state
 
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
-        await trio.lowlevel.checkpoint()
+        await trio.sleep(self.takes_s)
         if self.error is not None:
             raise StoreError(self.error)
         for change in changes:
@@ -56,18 +65,21 @@ class Member:
     error.
     """
 
-    def __init__(self, store: Store, own: Store, leads: bool) -> None:
+    def __init__(self, store: Store, own: Store, leads: bool, config: NotifyConfig | None) -> None:
         self.leads = leads
+        self.term = 1
+        self.takes_s = 0.0
+        self.attempts: list[Notification] = []
         self.error: str | None = None
         self.retry_after_s = 0.0
         self.heard: list[str] = []
         clock = FakeClock()
         self.status = Watchable(no_status())
         self.alerts = ActiveAlerts(lambda: clock.now().wall, self._show)
-        coordinator = Coordinator(None, store, None, None)
+        coordinator = Coordinator(None, store, None, SimpleNamespace(view=lambda: self))
         coordinator.own_alerts = frozenset({NO_LEADER[0]})
         self.notifier = AlertNotifier(
-            SimpleNamespace(notify=CONFIG, instance_id="n1"),
+            SimpleNamespace(notify=config, instance_id="n1", owner_id="example"),
             clock,
             self.status,
             coordinator,
@@ -87,11 +99,16 @@ class Member:
         return self._deliver
 
     async def _deliver(self, message: Notification, wall: float) -> DeliveryFailure | None:
-        await trio.lowlevel.checkpoint()
+        self.attempts.append(message)
+        await trio.sleep(self.takes_s)
         if self.error is not None:
             return DeliveryFailure(self.error, self.retry_after_s)
         self.heard.append(f"{message.state} {message.incident.summary}")
         return None
+
+    @property
+    def series(self) -> list[tuple[str, ...]]:
+        return list(incident_series(self.notifier.incidents.open_incidents()))
 
     def begin(self, *keys: tuple[str, str]) -> None:
         for kind, subject in keys:
@@ -99,8 +116,10 @@ class Member:
 
 
 @asynccontextmanager
-async def running(store: Store, own: Store, leads: bool = True) -> AsyncIterator[Member]:
-    member = Member(store, own, leads)
+async def running(
+    store: Store, own: Store, leads: bool = True, config: NotifyConfig | None = CONFIG
+) -> AsyncIterator[Member]:
+    member = Member(store, own, leads, config)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.notifier.run)
         yield member
@@ -111,14 +130,14 @@ async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockCloc
     store, own = Store(), Store()
     async with running(store, own) as first:
         first.begin(DOWN)
-        await trio.sleep(2 * CALM_S)
+        await trio.sleep(2 * CRITICAL_S)
         assert first.heard == ["firing all-down"]
     async with running(store, own, leads=False) as second:
         second.begin(DOWN, ("all-down", "api"))
-        await trio.sleep(2 * CALM_S)
+        await trio.sleep(2 * CRITICAL_S)
         assert second.heard == []
         second.leads = True
-        await trio.sleep(2 * CALM_S)
+        await trio.sleep(2 * CRITICAL_S)
         assert second.heard == ["firing all-down"]
         second.alerts.clear(*DOWN)
         await trio.sleep(START_S + GONE_S)
@@ -128,14 +147,14 @@ async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockCloc
 async def test_each_member_notifies_once_about_missing_leader(autojump_clock: MockClock) -> None:
     store, own = Store(), Store()
     store.error = "no leader"
-    for heard in ["firing no-leader"], []:
+    for heard in ["firing raft-no-leader"], []:
         async with running(store, own, leads=False) as member:
             member.begin(DOWN, NO_LEADER)
             await trio.sleep(START_S)
             assert member.heard == heard
     async with running(store, own) as member:
         await trio.sleep(START_S + GONE_S)
-        assert member.heard == ["resolved no-leader"]
+        assert member.heard == ["resolved raft-no-leader"]
 
 
 async def test_failing_receiver_raises_alert_until_delivery_succeeds(
@@ -147,10 +166,13 @@ async def test_failing_receiver_raises_alert_until_delivery_succeeds(
         await trio.sleep(1000)
         (row,) = (row for row in member.status.value.attention if row.kind == FAILED)
         assert row.sentence.endswith("the command notify failed (1)")
+        assert [labels[3] for labels in member.series] == [DOWN[0], FAILED]
         member.error = None
-        await trio.sleep(301)
+        await trio.sleep(17)
         assert member.heard == ["firing all-down"]
         assert {row.kind for row in member.status.value.attention} == {DOWN[0]}
+        await trio.sleep(2 * GONE_S)
+        assert [labels[3] for labels in member.series] == [DOWN[0]]
         member.notifier.reconfigure(None)
         member.begin(("all-down", "api"))
         await trio.sleep(1000)
@@ -161,7 +183,7 @@ async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> No
     async with running(Store(), Store()) as member:
         member.error, member.retry_after_s = "returned HTTP 429", 200.0
         member.begin(DOWN)
-        await trio.sleep(2 * CALM_S)
+        await trio.sleep(2 * CRITICAL_S)
         member.error = None
         await trio.sleep(150)
         assert member.heard == []
@@ -176,3 +198,158 @@ async def test_internal_error_raises_alert_without_stopping_daemon(
         member.notifier.known = None
         await trio.sleep(10)
         assert [row.kind for row in member.status.value.attention] == [FAILED]
+
+
+@pytest.mark.parametrize("config", [CONFIG, None])
+async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolves(
+    autojump_clock: MockClock, config: NotifyConfig | None
+) -> None:
+    store = Store()
+    async with running(store, Store(), config=config) as first:
+        first.begin(DOWN)
+        await trio.sleep(CRITICAL_S - 2)
+        assert first.series == []
+        await trio.sleep(4)
+        (labels,) = first.series
+        assert labels[1:] == ("cluster", "critical", DOWN[0], "all endpoints down", "www", DOWN[0])
+    async with running(store, Store(), leads=False, config=config) as second:
+        assert second.series == [labels]
+        second.leads = True
+        second.alerts.put("critical", *DOWN, "other words", "look")
+        await trio.sleep(2 * START_S)
+        assert second.series == [labels]
+        second.alerts.clear(*DOWN)
+        await trio.sleep(GONE_S + 2)
+        assert second.series == []
+        assert store.state.incidents == ()
+
+
+async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock) -> None:
+    async with running(Store(), Store()) as member:
+        member.takes_s = 30.0
+        member.begin(DOWN)
+        await trio.sleep(CRITICAL_S + 2)
+        member.begin(("all-down", "api"))
+        await trio.sleep(CRITICAL_S + 2)
+        member.alerts.clear("all-down", "api")
+        assert len(member.series) == 2
+        await trio.sleep(60)
+        assert member.heard == ["firing all-down"] * 2
+
+
+async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockClock) -> None:
+    store = Store()
+    store.takes_s = 1000.0
+    async with running(store, Store()) as member:
+        for count, name in enumerate(("www", "api"), 1):
+            member.begin(("all-down", name))
+            await trio.sleep(CRITICAL_S + 2)
+            assert len(member.heard) == count
+
+
+async def test_failed_store_is_retried(autojump_clock: MockClock) -> None:
+    store = Store()
+    store.error = "disk full"
+    async with running(store, Store()) as member:
+        member.begin(DOWN)
+        await trio.sleep(60)
+        store.error = None
+        await trio.sleep(12)
+        assert [one.unsent for one in store.state.incidents] == [0]
+
+
+@pytest.mark.long
+async def test_rejected_resolution_is_given_up_and_delays_no_page(
+    autojump_clock: MockClock,
+) -> None:
+    store = Store()
+    async with running(store, Store()) as member:
+        member.begin(DOWN)
+        await trio.sleep(START_S)
+        member.error = "returned HTTP 400"
+        member.alerts.clear(*DOWN)
+        await trio.sleep(1000)
+        member.begin(("all-down", "api"))
+        await trio.sleep(CRITICAL_S + 2)
+        assert "firing" in [one.state for one in member.attempts[-2:]]
+        await trio.sleep(TRIES_MAX * 300)
+        assert sum(one.state == "resolved" for one in member.attempts) == TRIES_MAX
+        assert [one.subject for one in store.state.incidents] == ["api"]
+
+
+async def test_alert_is_notified_although_the_leader_keeps_changing(
+    autojump_clock: MockClock,
+) -> None:
+    async with running(Store(), Store()) as member:
+        member.begin(DOWN)
+        for _ in range(8):
+            await trio.sleep(4)
+            member.leads = not member.leads
+        assert member.heard == ["firing all-down"]
+
+
+async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: MockClock) -> None:
+    async with running(Store(), Store(), leads=False) as member:
+        member.begin(("resigned", "dnslb"))
+        await trio.sleep(CRITICAL_S + 2)
+        assert member.heard == ["firing resigned"]
+
+
+async def test_replicas_share_one_incident_which_only_the_leader_resolves(
+    autojump_clock: MockClock,
+) -> None:
+    store = Store()
+    async with (
+        running(store, Store(), leads=False) as first,
+        running(store, Store(), leads=False) as second,
+    ):
+        await trio.sleep(START_S)
+        for term in (1, 2):
+            first.leads = False
+            for member in (first, second):
+                member.term = term
+                member.begin(LEASE)
+                await trio.sleep(CRITICAL_S + 2)
+            assert first.attempts[-1].incident.id == second.attempts[-1].incident.id
+            first.leads = True
+            for member in (first, second):
+                member.alerts.clear(*LEASE)
+            for _ in range(13):
+                await trio.sleep(5)
+                second.notifier.known = store.state.incidents
+            assert first.series == second.series == []
+        assert first.heard == ["firing kubernetes", "resolved kubernetes"] * 2
+        assert second.heard == ["firing kubernetes"] * 2
+        assert len({one.incident.id for one in first.attempts}) == 2
+
+
+async def test_replica_that_is_still_cut_off_pages_again_after_the_leader_resolves(
+    autojump_clock: MockClock,
+) -> None:
+    async with running(Store(), Store(), leads=False) as member:
+        member.begin(LEASE)
+        await trio.sleep(CRITICAL_S + 2)
+        for known in (member.notifier.incidents.own.incidents, ()):
+            member.notifier.known = known
+            await trio.sleep(CRITICAL_S + 3)
+        assert member.heard == ["firing kubernetes"] * 2
+
+
+@pytest.mark.parametrize("regains_lease", [True, False])
+async def test_incident_resolves_once_after_its_pod_is_replaced(
+    autojump_clock: MockClock, regains_lease: bool
+) -> None:
+    store = Store()
+    async with running(store, Store(), leads=False) as first:
+        first.begin(LEASE)
+        await trio.sleep(CRITICAL_S + 2)
+        first.alerts.clear(*LEASE)
+        first.leads = regains_lease
+        await trio.sleep(2)
+        first.notifier.stop()
+        await first.notifier.resolve_orphans()
+    async with running(store, Store()) as second:
+        await trio.sleep(START_S + 3)
+    assert first.heard + second.heard == ["firing kubernetes", "resolved kubernetes"]
+    assert len({one.incident.id for one in first.attempts + second.attempts}) == 1
+    assert bool(second.heard) == regains_lease

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.notify.incidents import problems_in
+from dnslb.daemon.notify.problems import problems_in
 from dnslb.decide.changes import plan
 from dnslb.decide.events_and_actions import LeaseChanged, PublicationChecked, SettingsChanged
 from dnslb.decide.selection import balancer as balancer_module
@@ -154,7 +154,7 @@ def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle)
     (row,) = blocked(world)
     assert row.part_of is not None
     status = replace(world.status, attention=tuple(linked(world)))
-    told = {(r.kind, r.subject) for r in problems_in(status).values() if r.severity == "critical"}
+    told = {p.row[1:3] for p in problems_in(status).values() if p.severity == "critical"}
     assert len(told) == 1
     assert ("failover-blocked", WWW) not in told
 

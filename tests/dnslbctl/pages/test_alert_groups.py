@@ -10,7 +10,8 @@ from dnslb.control.alert_facts import linked_alert_message
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.notify.delivery import build_payload
-from dnslb.daemon.notify.incidents import IncidentLog, problems_in
+from dnslb.daemon.notify.incidents import IncidentLog
+from dnslb.daemon.notify.problems import problems_in
 from dnslb.decide.events_and_actions import PublicationChecked, SettingsChanged
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.decide.status.explanations import RCODE_KEY_REFUSED
@@ -57,8 +58,11 @@ def healthy(**options):
 
 def firing(world):
     log = IncidentLog((), world.now)
-    log.update(problems_in(linked(world)), world.now)
-    return log, log.next_message(world.now.later(61))
+    problems = problems_in(linked(world))
+    for seconds in range(60):
+        log.update(problems, world.now.later(seconds))
+    (message,) = log.due(world.now)
+    return log, message
 
 
 @pytest.mark.parametrize("count", [60, 1000])
@@ -119,10 +123,10 @@ def test_incident_resolves_under_its_title_after_a_restart():
     log.delivered(message, world.now)
     title = build_payload(message, "one", 0.0)["title"]
     assert title == f"outage ({WWW})"
-    restarted = IncidentLog(log.told, world.now)
+    restarted = IncidentLog(log.incidents, world.now)
     for seconds in (0, 500):
         restarted.update({}, world.now.later(seconds))
-    resolved = build_payload(restarted.next_message(world.now.later(500)), "two", 0.0)
+    resolved = build_payload(next(restarted.due(world.now)), "two", 0.0)
     assert (resolved["state"], resolved["title"]) == ("resolved", title)
     assert title in resolved["text"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.status.explanations import STORE_NEXT_STEP
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import NO_PROVIDER, StatusAlert
+from dnslb.model.views.status import NO_PROVIDER, AlertFacts, StatusAlert
 
 
 def read_only_alerts(settings: Settings) -> list[StatusAlert]:
@@ -33,4 +33,6 @@ def fenced_out_alert(why: str) -> StatusAlert:
 def state_store_alert(sentence: str) -> StatusAlert:
     """Return the alert for a state store that cannot be written."""
     text = f"cannot save state, so DNS updates are blocked: {sentence}"
-    return StatusAlert.new("critical", Kind.STATE_STORE, "state", text, STORE_NEXT_STEP)
+    causes = (Kind.KUBERNETES, Kind.KUBERNETES_STATE, Kind.STATE_DIRECTORY)
+    facts = AlertFacts(causes=tuple((kind.value, "") for kind in causes))
+    return StatusAlert.new("critical", Kind.STATE_STORE, "state", text, STORE_NEXT_STEP, facts)

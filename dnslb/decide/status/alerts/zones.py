@@ -71,7 +71,9 @@ def _retry_step(failure: FailureStreak, *, shows_count: bool = False) -> str:
 
 
 def _facts_of(failure: FailureStreak) -> AlertFacts:
-    return AlertFacts(server=failure.silent_server, provider_error=failure.error)
+    return AlertFacts(
+        server=failure.silent_server, provider_error=failure.error, is_refusal=failure.is_refusal
+    )
 
 
 def provider_failure_alerts(

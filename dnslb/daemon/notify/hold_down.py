@@ -1,0 +1,50 @@
+"""Decides when a problem has lasted long enough to open an incident. No I/O."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+
+from dnslb.daemon.notify.problems import Key
+from dnslb.model.views.status import Severity
+
+LOOK_S = 1.0
+"""The interval at which the alerts are sampled."""
+CRITICAL_S = 10.0
+"""The hold-down of a critical alert: its total time within a minute."""
+WARNING_S = 60.0
+"""The hold-down of a warning: its total time within two minutes. Those of a restart end sooner."""
+_HOLD_DOWN_S = {"critical": CRITICAL_S, "warning": WARNING_S}
+_WINDOW_S = {"critical": 60.0, "warning": 120.0}
+_GAP_S_MAX = 5.0
+"""The most that one sample counts for, if a stall or a leader change has delayed it."""
+
+
+class HoldDown:
+    """Adds up how long each problem has recently fired at each severity."""
+
+    def __init__(self) -> None:
+        # For each problem, when it was seen firing and for how many seconds that counts.
+        self._samples: dict[tuple[Key, Severity], deque[tuple[float, float]]] = {}
+        self._sampled_mono = 0.0
+
+    def sample(self, firing: Mapping[Key, Severity], mono: float) -> None:
+        """Record which problems are firing now. Call this every `LOOK_S`."""
+        before, self._sampled_mono = self._sampled_mono, mono
+        for entry in firing.items():
+            samples = self._samples.setdefault(entry, deque())
+            continues = bool(samples) and samples[-1][0] == before
+            samples.append((mono, min(mono - before, _GAP_S_MAX) if continues else LOOK_S))
+        for entry, samples in list(self._samples.items()):
+            while samples and mono - samples[0][0] > _WINDOW_S[entry[1]]:
+                samples.popleft()
+            if not samples:
+                del self._samples[entry]
+
+    def left_s(self, key: Key, severity: Severity) -> int:
+        """Return how much longer a problem that was just sampled must fire; 0 if it is due."""
+        fired_s = sum(seconds for _, seconds in self._samples[key, severity])
+        return max(round(_HOLD_DOWN_S[severity] - fired_s), 0)
+
+    def reset(self, key: Key, severity: Severity) -> None:
+        self._samples.pop((key, severity), None)

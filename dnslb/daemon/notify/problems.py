@@ -1,0 +1,164 @@
+"""Reduces the alerts to problems: root causes, with what identifies each cause. No I/O."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.daemon.alerting.labels import with_shown_subject
+from dnslb.decide.status.alerts.root_causes import link_to_root_causes, root_causes_by_subject
+from dnslb.model.views.status import MORE, NO_FACTS, Severity, Status, StatusAlert, worst_severity
+
+Key = tuple[str, str]
+"""The identity of an alert: its kind and subject."""
+
+_REFUSING_ZONES_MAX = 3
+"""If more zones than this fail, they have a common cause even if the provider refuses each."""
+_QUOTES_PROVIDER = (Kind.ZONE_ERROR, Kind.ZONE_ERRORS, Kind.ZONE_UNKNOWN, Kind.FAILOVER_BLOCKED)
+
+
+class Problem(NamedTuple):
+    """A critical alert or warning that no other alert explains, or one effect of an outage.
+
+    An outage alert only groups failures by time, and the next leader may group them differently. So
+    it lends its text to each of its effects, but is not a problem itself.
+    """
+
+    row: StatusAlert
+    """The alert to show, with the highest severity of it and its consequences."""
+    effects: frozenset[Key] = frozenset()
+    """The alerts that are its consequences."""
+    evidence: frozenset[str] = frozenset()
+    """What shows that a problem with another key has the same cause; see `_evidence`."""
+    name: str = ""
+    """For an effect of an outage, the load balancer."""
+    origins: frozenset[str] = frozenset()
+    """For an effect of an outage, the sites that failed, and the addresses that have no site."""
+    failed_mono: float = -math.inf
+    """For an effect of an outage, the time of the load balancer's latest failure."""
+
+    @property
+    def severity(self) -> Severity:
+        return self.row.severity
+
+
+def problems_in(status: Status) -> dict[Key, Problem]:
+    """Return the status's problems, keyed by an identity that survives a leader change.
+
+    Held changes are keyed by RRset, because a change gets a new id whenever its addresses change.
+    """
+    alerts = _without_summaries_of_refusals(status)
+    urgent = [row for row in alerts if row.severity != "info" and row.kind != Kind.OUTAGE]
+    if not urgent:
+        return {}
+    has_held = any(entry_of(row.kind).needs_approval for row in urgent)
+    held = {change.id: change.key for change in status.changes} if has_held else {}
+
+    def key_of(row: StatusAlert) -> Key:
+        return row.kind, str(held.get(row.subject, row.subject))
+
+    found: dict[Key, Problem] = {}
+    for row, root in _with_roots(urgent, [with_shown_subject(one, status) for one in alerts]):
+        if root.kind == Kind.OUTAGE and row.kind != Kind.FAILOVER_BLOCKED:
+            name = held[row.subject].name if row.subject in held else row.subject
+            found[key_of(row)] = _outage_effect(root, row.severity, row.kind, name, status)
+        elif root.kind != Kind.OUTAGE:
+            problem = found.get(key_of(root)) or Problem(root, evidence=_evidence(root, status))
+            if row is not root:
+                # The warnings that a blocked failover covers are its obstacles, not its effects.
+                obstacles = {digest(*key_of(row))} if root.kind == Kind.FAILOVER_BLOCKED else set()
+                problem = problem._replace(
+                    row=root._replace(severity=worst_severity((problem.severity, row.severity))),
+                    effects=problem.effects | {key_of(row)},
+                    evidence=problem.evidence | obstacles,
+                )
+            found[key_of(root)] = problem
+    if (Kind.ALL_DOWN, MORE) in found:
+        found = dict(_unlisted_outages(alerts, status)) | found
+    return found
+
+
+def digest(*parts: object) -> str:
+    return hashlib.blake2b(" ".join(map(str, parts)).encode(), digest_size=8).hexdigest()
+
+
+def _without_summaries_of_refusals(status: Status) -> Sequence[StatusAlert]:
+    """Return the alerts, with a few zones that refuse updates as separate causes."""
+    alerts: Sequence[StatusAlert] = status.attention
+    for summary in (row for row in status.attention if row.kind == Kind.ZONE_ERRORS):
+        zones = [r for r in alerts if r.kind == Kind.ZONE_ERROR and r.part_of == summary.subject]
+        if len(zones) <= _REFUSING_ZONES_MAX and any(r.facts and r.facts.is_refusal for r in zones):
+            rest = (row for row in alerts if row is not summary)
+            unlinked = (
+                r._replace(part_of=None) if r.part_of == summary.subject else r for r in rest
+            )
+            alerts = link_to_root_causes(unlinked, status.zones)
+    return alerts
+
+
+def _with_roots(
+    rows: Sequence[StatusAlert], alerts: Sequence[StatusAlert]
+) -> Iterator[tuple[StatusAlert, StatusAlert]]:
+    """Pair each of ``rows`` with its root cause among ``alerts``, which may be the row itself."""
+    roots = root_causes_by_subject(alerts)
+    # A cause may have a cause of its own, as when an agent's member is cut off from the quorum.
+    indirect: Mapping[str, StatusAlert] = {
+        one.subject: roots[one.part_of] for one in alerts if one.part_of in roots
+    }
+    causes: dict[str, set[str | None]] = {}
+    for row in rows:
+        if row.subject != MORE:
+            causes.setdefault(row.kind, set()).add(row.part_of)
+    for row in rows:
+        cause = row.part_of
+        if cause is None and row.subject == MORE and len(causes.get(row.kind, ())) == 1:
+            (cause,) = causes[row.kind]
+        yield row, roots.get(cause or "") or indirect.get(cause or "") or row
+
+
+def _evidence(row: StatusAlert, status: Status) -> frozenset[str]:
+    """Return what identifies the cause of a provider's failure, whichever alert reports it.
+
+    That is the server that does not respond, or the error of a refusal. Other errors vary between
+    attempts and zones, so they only identify the provider.
+    """
+    facts = row.facts or NO_FACTS
+    if facts.server or not facts.provider_error:
+        return frozenset({digest(facts.server)} if facts.server else ())
+    if facts.is_refusal or row.kind not in _QUOTES_PROVIDER:
+        return frozenset({digest(facts.provider_error)})
+    view = status.loadbalancers.get(row.subject)
+    zone = status.zones.get(row.subject) or status.zones.get((view and view.zone) or "")
+    provider = zone.provider if zone else row.subject.partition(" at ")[2]
+    return frozenset({digest(facts.provider_error), digest("provider", provider)})
+
+
+def _outage_effect(
+    outage: StatusAlert, severity: Severity, kind: str, subject: str, status: Status
+) -> Problem:
+    row = outage._replace(severity=severity)
+    if entry_of(kind).scope == "site":
+        return Problem(row, origins=frozenset({subject}))
+    if (view := status.loadbalancers.get(subject)) is None:
+        return Problem(row)
+    origins = frozenset(one.site or one.address for one in view.down_addresses)
+    failed_mono = max((one.at_mono for one in view.down_addresses), default=-math.inf)
+    return Problem(row, name=subject, origins=origins, failed_mono=failed_mono)
+
+
+def _unlisted_outages(
+    alerts: Sequence[StatusAlert], status: Status
+) -> Iterator[tuple[Key, Problem]]:
+    """Yield the names that outage alerts mention as down.
+
+    When too many names are down to list, this is the only sign of a further outage.
+    """
+    for row in alerts:
+        if row.kind == Kind.OUTAGE and row.part_of is None:
+            for name in (row.facts or NO_FACTS).names:
+                if (view := status.loadbalancers.get(name)) and view.state == "down":
+                    effect = _outage_effect(row, "critical", Kind.ALL_DOWN, name, status)
+                    yield (Kind.ALL_DOWN, name), effect

@@ -1,0 +1,133 @@
+"""Keeps an instance's two logs of incidents: the cluster's, and its own. No I/O.
+
+The leader opens the cluster's incidents. An alert that may mean that there is no leader, or that
+only one instance knows of, opens an incident in that instance's own log.
+
+If such an alert is about the whole cluster, the instances cannot agree on who reports it. They all
+do, under the same id. The next leader that has the incident copies it to the cluster's log, and
+then it alone sends the resolution, even if the instances have been replaced by then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.daemon.notify.hold_down import HoldDown
+from dnslb.daemon.notify.incidents import IncidentLog, Notification, with_labels
+from dnslb.daemon.notify.problems import Key, Problem, digest
+from dnslb.model.current_time import Now
+from dnslb.model.state.notified_incidents import Incident
+
+_NO_LEADER = (Kind.RAFT_NO_LEADER, Kind.KUBERNETES, Kind.KUBERNETES_STATE, Kind.LEASE_STUCK)
+"""The kinds during which no term begins, so that the last one tells two incidents apart."""
+_NO_STABLE_LEADER = (Kind.RAFT_SLOW, Kind.RESIGNED, Kind.LEASE_STATE)
+_OWN_IF_CRITICAL = frozenset((*_NO_LEADER, *_NO_STABLE_LEADER, Kind.RAFT_WAITING, Kind.RAFT_COPY))
+"""An instance that has one of these alerts cannot count on holding the lease."""
+
+
+class IncidentTracker:
+    """Routes each problem to the log that is responsible for it.
+
+    ``own_kinds`` are further kinds that are local to this instance. ``term`` returns the last term
+    that it knows of, and ``owner_id`` identifies the installation.
+    """
+
+    def __init__(
+        self, own_kinds: Container[str], owner_id: str, term: Callable[[], int | None], now: Now
+    ) -> None:
+        # The cluster's incidents, as last stored or as this instance had them when it last led.
+        self.known: tuple[Incident, ...] = ()
+        self.own = IncidentLog((), now)
+        # The cluster's log, while this instance leads.
+        self.shared: IncidentLog | None = None
+        self._own_kinds = own_kinds
+        self._owner_id = owner_id
+        self._term = term
+        # It outlives a term, or an alert would never be due while the leader keeps changing.
+        self._shared_hold_down = HoldDown()
+        # The ids of the own incidents that are also in the cluster's log.
+        self._handed_over: set[str] = set()
+
+    def start(self, own: Iterable[Incident], now: Now) -> None:
+        """Continue with this instance's stored incidents."""
+        self.own = IncidentLog(own, now, shared_id=self._shared_id)
+
+    def update(
+        self, problems: Mapping[Key, Problem], now: Now, *, leads: bool, notifies: bool
+    ) -> None:
+        """Update both logs. ``notifies`` is whether notifications are configured."""
+        ours = {key: one for key, one in problems.items() if self._is_own(key[0], one.severity)}
+        if not leads:
+            self.shared = None
+        elif self.shared is None:
+            self.shared = IncidentLog(self.known, now, self._shared_hold_down)
+            self.shared.stored = ()  # An earlier term may have ended before it stored them.
+        self.own.update(ours, now)
+        if self.shared is not None:
+            self.shared.update(problems, now, ignores=ours.__contains__)
+        for log in self.logs:
+            for one in log.incidents:
+                if not one.problems and (not notifies or one.kind == Kind.NOTIFY_FAILED):
+                    log.forget(one.id)
+        self._hand_over(now, notifies=notifies)
+
+    @property
+    def logs(self) -> tuple[IncidentLog, ...]:
+        return (self.own,) if self.shared is None else (self.shared, self.own)
+
+    @property
+    def _of_cluster(self) -> tuple[Incident, ...]:
+        return self.known if self.shared is None else self.shared.incidents
+
+    def open_incidents(self) -> Iterator[tuple[str, Incident]]:
+        """Yield each open incident once, with its scope: "cluster" or "instance"."""
+        for one in {one.id: one for one in (*self._of_cluster, *self.own.incidents)}.values():
+            if one.problems:
+                one = with_labels(one)  # noqa: PLW2901
+                yield "instance" if self._is_own(one.kind, one.severity) else "cluster", one
+
+    def due(self, now: Now, remind_s: float | None) -> Iterator[tuple[IncidentLog, Notification]]:
+        """Yield the notifications that this instance has to send, each with its log."""
+        for log in self.logs:
+            for message in log.due(now, remind_s):
+                one = message.incident
+                is_leaders = log is self.own and one.id in self._handed_over and not one.unsent
+                if not is_leaders and one.kind != Kind.NOTIFY_FAILED:
+                    yield log, message
+
+    def delivered(self, log: IncidentLog, message: Notification, now: Now) -> None:
+        """Record a delivery from ``log``, which may be that of a term that has ended meanwhile."""
+        if log is self.own:
+            log.delivered(message, now)
+        else:
+            current = self.shared or IncidentLog(self.known, now)
+            current.delivered(message, now)
+            self.known = current.incidents
+
+    def orphans(self) -> list[Incident]:
+        """Return the notified incidents that no other instance would resolve for this one."""
+        told = (one for one in self.own.incidents if one.sent_wall or not one.unsent)
+        return [one for one in told if one.id not in self._handed_over]
+
+    def _hand_over(self, now: Now, *, notifies: bool) -> None:
+        of_cluster = {one.id for one in self._of_cluster}
+        for one in self.own.incidents:
+            if one.id in self._handed_over and not (one.problems and one.id in of_cluster):
+                # If the leader has resolved it while our alert still fires, that opens a new one.
+                self.own.forget(one.id)
+            elif self.shared is not None and one.id not in of_cluster:
+                is_told = not (notifies and one.unsent)
+                if is_told and one.kind in (*_NO_LEADER, *_NO_STABLE_LEADER):
+                    self.shared.adopt(one, now)
+        self.known = self._of_cluster
+        self._handed_over = {one.id for one in self.known} & {one.id for one in self.own.incidents}
+
+    def _is_own(self, kind: str, severity: str) -> bool:
+        is_local = kind in self._own_kinds or kind == Kind.NOTIFY_FAILED
+        return is_local or (severity == "critical" and kind in _OWN_IF_CRITICAL)
+
+    def _shared_id(self, kind: str) -> str:
+        if kind in _NO_LEADER:
+            return digest(self._owner_id, kind, self._term())
+        return digest(self._owner_id, kind) if kind in _NO_STABLE_LEADER else ""

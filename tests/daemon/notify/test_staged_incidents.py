@@ -1,0 +1,167 @@
+"""The controller's real alerts give one incident per cause, and one message per failover."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dnslb.daemon.notify.delivery import build_payload
+from dnslb.daemon.notify.failovers import APART_S, FailoverLog
+from dnslb.daemon.notify.incidents import GONE_S, START_S, IncidentLog
+from dnslb.daemon.notify.problems import problems_in
+from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.decide.status.alerts.root_causes import link_to_root_causes
+from dnslb.model.dns.records import Failure
+from dnslb.model.state.decision_settings import GuardSettings
+from tests.decide.world import World, balancer, endpoint, settings
+
+WWW, API = "www.example.org", "api.example.org"
+A, B, C, D = (f"192.0.2.{n}" for n in range(1, 5))
+
+
+class Stage:
+    """A healthy installation whose messages are collected once a second."""
+
+    def __init__(self, *balancers, **options) -> None:
+        self.world = world = World(settings(*balancers, **options)).start()
+        world.vote_all("up")
+        world.wait(70)
+        self.log = IncidentLog((), world.now.later(-START_S))
+        self.failovers = FailoverLog()
+        self.events = []
+
+    def wait(self, seconds):
+        """Return the state and title of each incident's message within ``seconds``."""
+        world, sent = self.world, []
+        for second in range(round(seconds)):
+            if second % 30 == 0:
+                world.vote_all({})
+            world.wait(1)
+            rows = link_to_root_causes(world.status.attention, world.status.zones)
+            self.log.update(problems_in(replace(world.status, attention=tuple(rows))), world.now)
+            for message in list(self.log.due(world.now)):
+                self.log.delivered(message, world.now)
+                sent.append(f"{message.state} {message.incident.title}")
+        return sent
+
+    def watch(self, seconds, leads=True):
+        """Return the text of each message about failovers within ``seconds``."""
+        sent = []
+        self.world.vote_all({})
+        for _ in range(round(seconds)):
+            self.failovers.observe(self.world.status, leads=leads)
+            self.world.wait(1)
+            if message := self.failovers.due(self.world.now):
+                self.events.append(build_payload(message, "one", 0.0))
+                sent.append(self.events[-1]["text"])
+                self.failovers.done(self.world.now)
+        return sent
+
+
+def at(site, address):
+    return replace(endpoint(f"tcp://{address}:80"), site=site)
+
+
+def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
+    stage = Stage(balancer(WWW, A), balancer(API, B), balancer("shop.example.org", C, D))
+    for address in (A, C):  # These chain the third failure to the first.
+        stage.world.vote_all({address: "down"})
+        sent = stage.wait(7)
+    assert sent == [f"firing outage ({WWW})"]
+    stage.world.vote_all({B: "down"})
+    assert stage.wait(10) == [f"firing outage ({API})"]
+    stage.world.vote_all({A: "up"})
+    assert stage.wait(GONE_S + 10) == [f"resolved outage ({WWW})"]
+
+
+def test_site_that_fails_gradually_is_one_incident():
+    addresses = (A, B, C, D)
+    stage = Stage(*(balancer(f"n{i}.example.org", at("fra", a)) for i, a in enumerate(addresses)))
+    sent = []
+    for address in addresses:
+        stage.world.vote_all({address: "down"})
+        sent += stage.wait(7)
+    sent += stage.wait(70)
+    stage.world.vote_all("up")
+    title = "outage (n0.example.org and n1.example.org)"
+    assert sent + stage.wait(GONE_S + 10) == [f"firing {title}", f"resolved {title}"]
+
+
+def test_page_does_not_wait_for_a_site_that_failed_earlier():
+    stage = Stage(balancer(WWW, at("fra", A), at("ams", B)), balancer(API, at("ams", C)))
+    stage.world.vote_all({A: "down"})
+    assert stage.wait(70) == [f"firing endpoint failure ({A} in {WWW})"]
+    stage.world.vote_all({B: "down"})
+    assert stage.wait(70) == [f"firing outage ({WWW})"]
+    stage.world.vote_all({B: "up"})
+    assert stage.wait(GONE_S + 10) == [f"resolved outage ({WWW})"]
+
+
+def test_new_outage_pages_while_more_names_are_down_than_are_listed():
+    many = [balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
+    stage = Stage(*many, balancer(WWW, C))
+    stage.world.vote_all({A: "down", B: "down"})
+    assert stage.wait(30) == ["firing outage (n000.example.org and other names)"]
+    stage.world.vote_all({C: "down"})
+    assert stage.wait(10) == [f"firing outage ({WWW})"]
+    stage.world.vote_all({A: "up"})
+    assert stage.wait(GONE_S + 10) == []
+    stage.world.vote_all({C: "up"})
+    assert stage.wait(GONE_S + 10) == [f"resolved outage ({WWW})"]
+
+
+def test_title_omits_a_name_whose_withdrawal_is_not_held():
+    held = balancer(WWW, A, B, C, max_withdraw=0.0)
+    stage = Stage(held, balancer(API, A, B, C, D), guard=GuardSettings(1.0))
+    stage.world.vote_all({A: "down"})
+    assert stage.wait(70) == [f"firing outage ({WWW})"]
+
+
+@pytest.mark.parametrize("kind", ["temporary", "refused"])
+def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(kind):
+    stage = Stage(balancer(WWW, A, B), balancer(API, C, D))
+    stage.world.refuse_writes(Failure(kind, "the server is busy"))
+    stage.world.vote_all({A: "down"})
+    assert stage.wait(70) == ["firing zone error (example.org)"]
+    stage.world.vote_all({C: "down"})
+    assert stage.wait(70) == []
+    stage.world.refuse_writes(None)
+    stage.world.command("sync")
+    assert stage.wait(GONE_S + 10) == ["resolved zone error (example.org)"]
+
+
+def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
+    stage = Stage(balancer(WWW, A, B, C))
+    assert stage.watch(10) == []
+    stage.world.vote_all({A: "down"})
+    assert stage.watch(APART_S) == [f"failover of {WWW} A: withdrew {A} [one]"]
+    stage.world.vote_all({A: "up"})
+    assert stage.watch(APART_S) == [f"recovery of {WWW} A: added {A} [one]"]
+    assert [(one["state"], one["severity"], one["title"]) for one in stage.events] == [
+        ("event", "info", f"failover ({WWW})"),
+        ("event", "info", f"recovery ({WWW})"),
+    ]
+    assert stage.world.command("drain", A).ok
+    stage.world.feed(SettingsChanged(settings(balancer(WWW, A, B, C, D))))
+    stage.world.vote_all("up")
+    assert stage.watch(2 * APART_S) == []
+    assert stage.world.dns(WWW) == (B, C, D)
+
+
+def test_many_failovers_share_one_message():
+    stage = Stage(*(balancer(f"n{i:02}.example.org", A, B, C) for i in range(30)))
+    stage.watch(1)
+    stage.world.vote_all({A: "down"})
+    (text,) = stage.watch(2 * APART_S)
+    first, *listed, last = text.splitlines()
+    assert first == "failover (n00.example.org and other names): 30 DNS changes [one]"
+    assert (len(listed), last) == (20, "and 10 more; see dnslbctl changes")
+
+
+def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
+    stage = Stage(balancer(WWW, A, B))
+    stage.world.vote_all({A: "down"})
+    assert stage.watch(10, leads=False) + stage.watch(10) == []
+    stage.world.vote_all({A: "up"})
+    assert stage.watch(APART_S) == [f"recovery of {WWW} A: added {A} [one]"]
