@@ -12,8 +12,8 @@ import pytest
 from tests.deploy.manifests import CHART, Pod
 from tests.system.kube_namespace import Namespace
 
-PREVIOUS = Path(__file__).with_name("charts") / "dnslb-0.3.0.tgz"
-"""Made by `helm package` from the chart of that release."""
+RELEASED = Path(__file__).with_name("charts")
+"""The charts of earlier releases, made by `helm package`."""
 WORKLOADS = {"raft": "StatefulSet", "k8s": "Deployment"}
 
 
@@ -57,12 +57,13 @@ def create_volume(kube: Namespace, pod: str) -> None:
 @pytest.mark.parametrize(
     ("election", "reuse"), [("raft", "--reset-then-reuse-values"), ("k8s", "--reuse-values")]
 )
+@pytest.mark.parametrize("release", [pytest.param("0.3.0", marks=pytest.mark.long), "0.4.0"])
 def test_upgrade_from_the_previous_chart_keeps_the_workload(
-    kube: Namespace, election: str, reuse: str
+    kube: Namespace, election: str, reuse: str, release: str
 ) -> None:
     """With --reuse-values, the defaults of values that were added since are not set."""
     values = f"election={election},replicas=5,nameOverride=dns,commonLabels.team=a,image.tag=t"
-    deploy(kube, "--set", values, chart=PREVIOUS)
+    deploy(kube, "--set", values, chart=RELEASED / f"dnslb-{release}.tgz")
     before = kube.get(WORKLOADS[election], "dnslb")
     deploy(kube, reuse)
     after = kube.get(WORKLOADS[election], "dnslb")
@@ -74,7 +75,7 @@ def test_upgrade_keeps_a_variable_that_the_previous_chart_rendered_twice(kube: N
     """Only client-side apply accepted that; it is what Helm 3 always uses."""
     has_flag = "--server-side" in kube.run("helm", "upgrade", "--help").stdout
     given = ("--set-json", 'extraEnv=[{"name": "LISTEN", "value": "::"}]')
-    deploy(kube, *given, *["--server-side=false"] * has_flag, chart=PREVIOUS)
+    deploy(kube, *given, *["--server-side=false"] * has_flag, chart=RELEASED / "dnslb-0.3.0.tgz")
     deploy(kube, *given)
     assert Pod(kube.get("StatefulSet", "dnslb"), "dnslb-0").environ({})["LISTEN"] == "::"
 

@@ -8,9 +8,13 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from dnslb.cli.history import replay
+from dnslb.journal.codec.line_format import SettingsLine, from_bytes
+from dnslb.model.state.decision_settings import Settings
+from tests.system.releases import COMMITS
 
 JOURNALS = sorted(path.parent for path in Path(__file__).parent.glob("stored/*/expected.json"))
 
@@ -23,3 +27,32 @@ def test_the_same_reports_lead_to_the_expected_changes(directory, capsys) -> Non
     for row in (*rows, *expected):
         del row["reason"]  # the wording may improve
     assert rows == expected != []
+
+
+def values(value: object, path: str = "") -> set[tuple[str, object]]:
+    """Return each value of a JSON document with its path."""
+    if not isinstance(value, dict | list):
+        return {(path, value)}
+    items = value.items() if isinstance(value, dict) else enumerate(value)
+    return {found for key, inner in items for found in values(inner, f"{path}/{key}")}
+
+
+@pytest.mark.parametrize("directory", JOURNALS, ids=lambda path: path.name)
+def test_every_line_is_readable_and_no_stored_setting_is_lost(directory) -> None:
+    lines = [
+        from_bytes(one)
+        for path in directory.glob("*.jsonl")
+        for one in path.read_bytes().splitlines()
+    ]
+    (line,) = (one for one in lines if isinstance(one, SettingsLine))
+    stored = values(json.loads(bytes(line.settings)))
+    read = values(
+        json.loads(msgspec.json.encode(msgspec.json.decode(line.settings, type=Settings)))
+    )
+    assert stored
+    assert stored - read == set()
+
+
+def test_every_release_with_a_journal_has_a_stored_one() -> None:
+    releases = {name.replace("+", "-") for name in COMMITS} - {"0.1.0"}
+    assert releases - {directory.name for directory in JOURNALS} == set()

@@ -22,33 +22,22 @@ def golden(release: str) -> object:
     return json.loads((HERE / f"{release}.json").read_text())
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.3.0"])
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.3.0", "0.4.0"])
 def test_digests_equal_those_of_the_release(release: str) -> None:
     assert compute(release) == golden(release)
 
 
 def test_renaming_classes_and_fields_changes_no_digest() -> None:
-    command = [sys.executable, "-m", "tests.model.release_digests.renamed", "0.3.0"]
+    command = [sys.executable, "-m", "tests.model.release_digests.renamed", "0.4.0"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout) == golden("0.3.0")
+    assert json.loads(done.stdout) == golden("0.4.0")
 
 
 def test_golden_configurations_use_every_released_setting() -> None:
-    # A new key goes here until a release has recorded its digests.
-    unreleased = {
-        "path",
-        "options-path",
-        "send",
-        "expect-text",
-        "role",
-        "proxy-protocol",
-        "client-crt",
-        "client-key",
-        "record",
-        "proxied",
-        "target",
-    }
+    # A new key goes here until a release has recorded its digests. These need a private key or a
+    # Cloudflare account.
+    unreleased = {"client-crt", "client-key", "proxied"}
     words = {word for path in HERE.glob("*.toml") for word in path.read_text().split()}
     assert {*KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - words == unreleased
 
