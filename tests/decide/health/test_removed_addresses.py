@@ -80,6 +80,20 @@ def test_removed_address_is_checked_until_it_leaves_dns(new: LoadBalancer) -> No
     assert A not in checked(world)
 
 
+@pytest.mark.parametrize("subject", [A, "site:fra"])
+def test_address_that_was_drained_at_its_removal_does_not_wait_for_a_replacement(
+    subject: str,
+) -> None:
+    """Rule 4.10 of `safety.md`. The pause keeps the drained address in DNS until it is removed."""
+    world = serving(balancer(WWW, replace(endpoint(f"tcp://{A}:80"), site="fra"), B))
+    assert world.command("pause").ok
+    assert world.command("drain", subject).ok
+    reload(world, balancer(WWW, B, C))
+    assert world.dns(WWW) == (A, B)
+    assert world.command("resume").ok
+    assert world.dns(WWW) == (B,)
+
+
 def test_removed_address_keeps_its_own_check() -> None:
     world = serving(balancer(WWW, f"http://{A}:8080/old", B))
     reload(world, balancer(WWW, B, C))
