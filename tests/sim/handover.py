@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import trio
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.handover.context import HandoverContext
+from dnslb.daemon.handover.context import HandoverContext, WantedConfig
 from dnslb.daemon.handover.leader import Handover
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.decide.events_and_actions import WriteEnded, ZoneRead
@@ -33,6 +33,7 @@ from dnslb.model.dns.records import (
     ZoneReading,
 )
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
+from dnslb.model.state.stored_state import ConfigDigests
 
 OK, DOWN, HANGS, DENIED, THROTTLED = "ok", "down", "hangs", "denied", "throttled"
 ENDPOINTS = (Endpoint(Monitor("tcp", "192.0.2.1", 80), "192.0.2.1"),)
@@ -102,8 +103,16 @@ class Member:
             is_ready=lambda: name not in world.not_ready,
             alerts=self.alerts,
             note=lambda kind, message: world.notes.append(message),
+            wanted_config=self._wanted_config,
         )
         self.handover = Handover(self, context)
+
+    def _wanted_config(self):
+        world = self.world
+        if world.leader != self.name or world.active in (None, self.settings.digest):
+            return None
+        prints = dict.fromkeys(self.settings.by_name, b"")
+        return WantedConfig(len(world.handovers), ConfigDigests(world.active, prints))
 
     @property
     def others(self):
@@ -186,6 +195,8 @@ class World:
     call_s: float = 0.01
     old: tuple = ()
     misconfigured: tuple = ()
+    active: str | None = None
+    """The digest of the active configuration: "same", or "other" for the ``misconfigured``."""
     not_ready: tuple = ()
     unfit: tuple = ()
     """Members to which a hand-over fails."""

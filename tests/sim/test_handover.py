@@ -317,3 +317,48 @@ def test_former_leader_alerts_until_it_reaches_the_provider(seconds, kinds):
     world = simulate(World(cut(DOWN, "m1", until=100)), seconds)
     assert [kind for kind, _ in world.members["m1"].alerts._rows] == kinds
     assert successors(world) == ["m2"]
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [{}, {"is_watched": False, "limits": AUTODNS, "call_s": 0.4}, {"call_s": 3.0}],
+    ids=["bind", "rate-limited", "slow"],
+)
+def test_leader_without_the_active_configuration_hands_over_once(kind):
+    """Rule 3.5 of `safety.md`."""
+    world = simulate(World(misconfigured=("m1", "m2"), active="same", **kind), 300)
+    assert successors(world) == ["m3"]
+    assert world.handovers[0][0] < 15
+    assert world.notes == [
+        "m1 handed the leadership over to m3 because it does not have the active configuration"
+    ]
+
+
+@pytest.mark.parametrize(
+    "obstacle",
+    [
+        {"not_ready": ("m3",)},
+        {"old": ("m3",)},
+        {"behaviour": cut(DOWN, "m3", since=0)},
+        {"behaviour": cut(DOWN, ("m3", "b"), since=0), "providers": ("a", "b")},
+    ],
+    ids=["not-ready", "old", "no-provider", "fewer-providers"],
+)
+def test_leader_without_the_active_configuration_stays_if_no_member_qualifies(obstacle):
+    world = simulate(World(misconfigured=("m1", "m2"), active="same", **obstacle), 300)
+    assert world.attempts == 0
+
+
+def test_member_with_the_active_configuration_takes_over_once_it_reaches_as_many_providers():
+    def behaviour(member, provider, kind):
+        return DOWN if provider == "b" or (member == "m3" and trio.current_time() < 100) else OK
+
+    world = World(behaviour, ("a", "b"), misconfigured=("m1", "m2"), active="same")
+    ((at, member),) = simulate(world, 300).handovers
+    assert (member, 100 <= at < 120) == ("m3", True)
+
+
+def test_failed_handover_for_the_active_configuration_is_not_repeated_in_the_term():
+    world = simulate(World(misconfigured=("m1", "m2"), active="same", unfit=("m3",)), 300)
+    assert world.attempts == 1
+    assert world.notes[0].endswith("the handover failed: it did not catch up")

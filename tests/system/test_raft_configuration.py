@@ -102,3 +102,24 @@ def test_membership_change_keeps_the_reloaded_agent_list(
     cluster.publisher = ""
     reload(cluster, "m1")
     cluster.wait(lambda: agents(cluster, "m1") == {"m1", "m2"})
+
+
+def test_leadership_returns_to_the_only_member_with_the_active_configuration(
+    named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
+) -> None:
+    """Rule 3.5 of `safety.md`."""
+    ground = BindGround(tmp_path, named)
+    cluster = make_cluster(publisher=ground.toml, endpoints=3)
+    scene = Scene(cluster, ground)
+    hand_over(cluster, "m1")
+    cluster.lacking["m1"] = {3}
+    reload(cluster, "m1")
+    scene.wait_values("192.0.2.1", "192.0.2.2")
+    assert cluster.stop("m1") == 0
+    cluster.wait(lambda: bool(held(cluster, "m2")))
+    successor = cluster.leader()
+    cluster.start("m1")
+    expected = "handed the leadership over to m1 because it does not have the active configuration"
+    cluster.wait(lambda: expected in cluster.ctl(successor, "events").stdout)
+    assert cluster.leader() == "m1"
+    assert ground.values(WWW) == {"192.0.2.1", "192.0.2.2"}

@@ -4,12 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.election.interfaces import EventRecorder
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import ConfigDigests
 from dnslb.model.views.status import ChangeView
 from dnslb.ports import Alerts
+
+
+class WantedConfig(NamedTuple):
+    """The active configuration, which the leader of ``term`` lacks."""
+
+    term: int
+    active: ConfigDigests
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +36,8 @@ class HandoverContext:
     """Whether this instance runs with a valid configuration, and could take the lease now."""
     alerts: Alerts
     note: EventRecorder
+    wanted_config: Callable[[], WantedConfig | None]
+    """Returns None unless this leader should give way to a member with the active configuration."""
 
 
 def unreachable(errors: Mapping[str, str]) -> str:

@@ -17,6 +17,7 @@ from random import Random
 
 import trio
 
+from dnslb.daemon.handover.active_config import ActiveConfigHandover
 from dnslb.daemon.handover.context import HandoverContext, unreachable
 from dnslb.daemon.handover.follower import TICK_S, Follower
 from dnslb.daemon.handover.provider_probe import ProviderProbe, ProviderProbes
@@ -62,6 +63,7 @@ class Handover:
         self._policy = HandoverPolicy()
         self._probes = ProviderProbes(context.publications, lambda: successors.others + 1)
         self.follower = Follower(self._probes, context)
+        self._active_config = ActiveConfigHandover(successors, context)
         self._targets: dict[str, ProbeTarget] = {}
         """The probe target for each provider: a load balancer whose zone was read successfully."""
         self._unresponsive_providers: set[str] = set()
@@ -160,6 +162,7 @@ class Handover:
                 self._policy.outages.clear()
             elif providers := self._due_providers():
                 await self._round(providers)
+            await self._active_config.step(self._policy.outages, self._targets)
             await trio.sleep(self._pause_s())
 
     def _pause_s(self) -> float:

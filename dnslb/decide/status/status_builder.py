@@ -202,6 +202,7 @@ class StatusBuilder:
             dry_run=settings.dry_run,
             counters=dict(counters),
             sites=sites,
+            lacking_config=self._active_config.lacking,
             old_ttls=dict(self._store.decisions.remembered.old_ttls),
             withdrawn=dict(self._store.decisions.remembered.withdrawn),
             released_rrsets=self._released_rrsets(),

@@ -23,6 +23,7 @@ from dnslb.model.dns.records import Cause, OldTtl, RRsetKey, ServerLag
 from dnslb.model.election.lease import Lease
 from dnslb.model.names import name_spellings, plain_name
 from dnslb.model.operator_commands import OperatorState, Override, Pause, covering_scopes
+from dnslb.model.state.stored_state import ConfigDigests
 from dnslb.model.votes.health import Report, Verdict, VerdictState
 from dnslb.model.votes.recent_votes import RecentVotes
 
@@ -210,6 +211,8 @@ class DownAddress(NamedTuple):
     """When the address was last up; -inf if it has been down since monitoring began."""
     published: bool
     """Whether the address is still in DNS."""
+    is_unconfirmed: bool = False
+    """Whether another leader's write, whose outcome is not known here, may have added it."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -498,6 +501,8 @@ class Status:
     """Names an override's subject within a load balancer; see `Settings.display_name`."""
     old_ttls: Mapping[RRsetKey, OldTtl] = field(default_factory=dict)
     """The RRsets whose TTL dnslb has lowered, also before a restart or under another leader."""
+    lacking_config: ConfigDigests | None = field(default=None, repr=False)
+    """The active configuration, if this instance leads with a different one."""
     withdrawn: Mapping[RRsetKey, Iterable[tuple[str, float]]] = field(default_factory=dict)
     """`OwnedRRset.withdrawn` for each RRset that has it."""
     released_rrsets: Mapping[RRsetKey, ReleasedRRset] = field(default_factory=dict)

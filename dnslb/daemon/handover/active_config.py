@@ -1,0 +1,82 @@
+"""Hands the leadership to a member that has the active configuration, if this leader lacks it.
+
+Such a leader holds its own configuration's changes, and does not check the names and addresses that
+only the active one has (`safety.md` 3.5). Only Raft clusters have an active configuration.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container, Mapping
+from random import Random
+
+from dnslb.daemon.handover.context import HandoverContext
+from dnslb.daemon.handover.provider_probe import RECENT_S
+from dnslb.election.interfaces import Successors
+from dnslb.errors import CommandRefused
+from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTarget
+from dnslb.model.state.stored_state import ConfigDigests
+from dnslb.net.clock import mono_s
+
+SEARCH_EVERY_S = 5.0
+
+
+class ActiveConfigHandover:
+    """Looks for a successor with the active configuration, and tries one transfer per term."""
+
+    def __init__(self, successors: Successors, context: HandoverContext) -> None:
+        self._successors = successors
+        self._context = context
+        self._due_mono = -math.inf
+        self._tried_term: int | None = None
+        self._random = Random(0)
+
+    async def step(self, unreachable: Container[str], read: Mapping[str, ProbeTarget]) -> None:
+        """Hand over if that is due and a member qualifies.
+
+        ``unreachable`` has the providers that this leader cannot reach, and ``read`` the last
+        successful read at each provider.
+        """
+        context = self._context
+        wanted = context.wanted_config()
+        if wanted is None or wanted.term == self._tried_term or mono_s() < self._due_mono:
+            return
+        self._due_mono = mono_s() + SEARCH_EVERY_S
+        targets = self._targets(wanted.active, read)
+        needed = max(sum(provider not in unreachable for provider in targets), 1)
+        # Only a member that has this digest, and could lead now, runs the probes.
+        replies = await self._successors.request_probes(ProbeRequest(wanted.active.digest, targets))
+        able = (
+            m for m, reply in replies.items() if sum(map(bool, reply.successes.values())) >= needed
+        )
+        if (member := next(able, None)) is None or context.wanted_config() != wanted:
+            return
+        self._tried_term = wanted.term
+        us, why = context.instance_id, "it does not have the active configuration"
+        try:
+            successor = await self._successors.hand_over(member)
+            text = f"{us} handed the leadership over to {successor} because {why}"
+        except CommandRefused as refused:
+            text = (
+                f"{us} tried to hand over the leadership because {why}; the handover failed: "
+                f"{refused}"
+            )
+        context.note("transfer", text)
+
+    def _targets(
+        self, active: ConfigDigests, read: Mapping[str, ProbeTarget]
+    ) -> dict[str, ProbeTarget]:
+        """Return a name of the active configuration to probe at each provider.
+
+        The choice varies, in case one zone is broken. A member probes only the providers that are
+        marked as failing, and declines one that is marked as stalled if its own writes hung there.
+        """
+        settings, names = self._context.settings(), sorted(active.prints)
+        self._random.shuffle(names)
+        by_provider = {settings.provider_of(name).name: name for name in names}
+        return {
+            provider: ProbeTarget(
+                name, RECENT_S, read.get(provider, ProbeTarget(name)).calls, is_stalled=True
+            )
+            for provider, name in by_provider.items()
+        }
