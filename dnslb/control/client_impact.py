@@ -82,6 +82,9 @@ def _possible_effects(status: Status) -> Iterator[str]:
 
 def _doubts_about_records(status: Status) -> Iterator[str]:
     views = status.loadbalancers.values()
+    if unsure := [v.name for v in views if any(one.is_unconfirmed for one in v.down_addresses)]:
+        names = join_limited(unsure, _SHOWN_MAX)
+        yield f"an unconfirmed write may have added a failed address to {names}"
     if empty := {view.name for view in views if view.published == ()}:
         held = _subjects(status, Kind.HELD_WILDCARD)
         covered = {one.key.name for one in status.changes if held and one.id in held}

@@ -19,8 +19,9 @@ from dnslb.decide.status.event_log import EventLog
 from dnslb.decide.status.selection_text import SelectionText, describe_exempt_cordons
 from dnslb.decide.status.zone_view import describe_unserved
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.current_time import Now
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import Decision, DownAddress, LoadBalancerView, SiteCounts
 from dnslb.model.votes.health import DOWN, UNKNOWN
@@ -95,6 +96,8 @@ class BalancerPresenter:
                 c if c.state == "healthy" else c._replace(state="drained") for c in candidates
             ]
         healthy, total, down = _count_endpoints(health, candidates)
+        if down and (added := self._unconfirmed_addresses(lb, context.reads_zones)):
+            down = [one._replace(is_unconfirmed=one.address in added) for one in down]
         cordons = describe_exempt_cordons(lb, result.states.exempt_cordons) if lb.cordoned else ""
         explanation = _explain(balancer, result, cordons)
         ttl, owned_ttl, ttl_is_minimum = self._ttls(lb.name, context.reads_zones)
@@ -141,6 +144,13 @@ class BalancerPresenter:
             text = describe_state_change(votes.verdict(index), index, votes.details)
             self._health_changes.append((lb.name, f"{name}: {text}"))
         return view
+
+    def _unconfirmed_addresses(self, lb: LoadBalancer, reads_zones: bool) -> set[str]:
+        """Return what stored writes may have added to a name that this instance has not read."""
+        if reads_zones and self._zones.published(lb.name) is not None:
+            return set()
+        owned = (self._store.decisions.owned.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
+        return {a for one in owned if one for a in set(chain(*one.possible_values)) - {*one.values}}
 
     def _ttls(self, name: str, reads_zones: bool) -> tuple[int | None, int | None, bool]:
         """Return the TTL in DNS, the one that dnslb owns, and whether the provider raised it."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.control.served_records import served_dns_message
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
 from dnslb.model.dns.records import Failure
 from tests.decide.world import World, balancer, settings
@@ -38,6 +39,27 @@ def test_follower_logs_a_withdrawal_only_once_the_provider_has_accepted_it(addre
     leader.wait(5)
     (text,) = reported(leader, follower)
     assert f"withdraws {address}" in text
+
+
+def test_follower_does_not_claim_that_an_address_of_an_unconfirmed_write_is_absent() -> None:
+    leader = World(settings(balancer(WWW, A, B)), slow=True).start()
+    leader.vote_all("up")
+    leader.wait(5)
+    follower = World(leader.settings, state=leader.state).start(lease=False)
+    follower.vote_all("up")
+    follower.wait(5)
+    follower.vote_all({A: "down"})
+
+    def outage() -> str:
+        return next(row.sentence for row in follower.status.attention if row.kind == "outage")
+
+    assert "failed and may be in DNS, because a write is not confirmed" in outage()
+    impact = served_dns_message(follower.status)["impact"]
+    assert impact["sentence"].endswith(f"may have added a failed address to {WWW}")
+    leader.finish_writes()
+    leader.wait(5)
+    follower.feed(StateLoaded(leader.state, 0.0))
+    assert "failed but is still in DNS" in outage()
 
 
 def test_only_the_leader_calls_a_name_released() -> None:

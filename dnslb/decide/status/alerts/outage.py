@@ -13,14 +13,22 @@ OUTAGE_SPAN_S_MAX = 60.0
 """A failure more than this many seconds after an outage began starts a new outage."""
 
 DnsStatus = Literal[
-    "withdrawn", "published", "served", "all-down", "min-published", "recovery", "absent", "unknown"
+    "withdrawn",
+    "published",
+    "served",
+    "all-down",
+    "min-published",
+    "recovery",
+    "absent",
+    "unconfirmed",
+    "unknown",
 ]
 """What happened in DNS to a failed address.
 
 "absent" means that it was not published when it failed. "unknown" means that the name's records
-have not been read, or that an unconfirmed write may have added the address. An address that dnslb
-keeps in DNS on purpose has the reason as its status instead of "published". "served" means that the
-provider no longer has the address, but a name server is known to return it.
+have not been read, and "unconfirmed" that a write of unknown outcome may have added the address. An
+address that dnslb keeps in DNS on purpose has the reason as its status instead of "published".
+"served" means that the provider no longer has the address, but a name server is known to return it.
 """
 
 

@@ -320,8 +320,8 @@ def _dns_status(
     if not failure.published:
         if failure.address in served:
             return "served"
-        if failure.address in unconfirmed:
-            return "unknown"
+        if failure.address in unconfirmed or failure.is_unconfirmed:
+            return "unconfirmed"
         return "withdrawn" if was_published else "absent"
     if view.rule in _KEPT_BY_RULE and failure.address in view.desired:
         return _KEPT_BY_RULE[view.rule]

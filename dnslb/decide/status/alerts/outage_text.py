@@ -32,7 +32,15 @@ _WHY_PUBLISHED: Mapping[str, str] = {
     "recovery": " to spread the load after a total outage",
 }
 """The statuses of addresses that are still in DNS, each with the phrase that explains it."""
-_STATUS_ORDER = ("withdrawn", "held", "rejected", *_WHY_PUBLISHED, "absent", "unknown")
+_STATUS_ORDER = (
+    "withdrawn",
+    "held",
+    "rejected",
+    *_WHY_PUBLISHED,
+    "absent",
+    "unconfirmed",
+    "unknown",
+)
 """The order in which an outage alert reports the DNS statuses."""
 
 Blocker = Callable[[LoadBalancerView], str]
@@ -215,11 +223,12 @@ class _OutageText:
         for status in ("held", "rejected"):
             if status in counts:
                 return f"; {_describe_status_of_some(status, counts[status], limit, cause)}"
+        is_unsure = "unknown" in counts or "unconfirmed" in counts
         if not (in_dns := [status for status in counts if status in _WHY_PUBLISHED]):
-            return "; some may still be in DNS" if "unknown" in counts else " and are not in DNS"
+            return "; some may still be in DNS" if is_unsure else " and are not in DNS"
         number = sum(counts[status] for status in in_dns)
         why = (_WHY_PUBLISHED[in_dns[0]] or cause) if len(in_dns) == 1 else ""
-        some = f"{'at least ' if 'unknown' in counts else ''}{number} of them"
+        some = f"{'at least ' if is_unsure else ''}{number} of them"
         return f"; {some} {'is' if number == 1 else 'are'} still in DNS{why}"
 
     def _count_by_status(self, part: Outage) -> dict[str, int]:
@@ -284,6 +293,7 @@ def _describe_common_status(status: str, limit: str, cause: str, *, is_one: bool
         "held": f", but {its} withdrawal is held for approval{limit}",
         "rejected": f" but {is_} still in DNS, because an operator rejected {its} withdrawal",
         "absent": f" and {is_} not in DNS",
+        "unconfirmed": " and may be in DNS, because a write is not confirmed",
     }.get(status) or f" but {is_} still in DNS{_WHY_PUBLISHED[status] or cause}"
 
 
@@ -297,6 +307,7 @@ def _describe_status_of_some(status: str, endpoints: int, limit: str, cause: str
         "published": f"{endpoints} {is_} still in DNS{cause}",
         "served": f"{endpoints} {is_} still returned by a name server",
         "absent": f"{plural(endpoints, 'endpoint')} {is_} not in DNS",
+        "unconfirmed": f"{endpoints} may be in DNS (a write is not confirmed)",
         "unknown": f"{endpoints} may be in DNS (records not read yet)",
     }.get(status) or f"{endpoints} {is_} kept in DNS{_WHY_PUBLISHED[status]}"
 
