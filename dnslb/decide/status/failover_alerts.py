@@ -123,8 +123,15 @@ class BlockedFailoverAlerts:
             return "dnslb has not been able to read the zone yet"
         if zone.outstanding:
             return "the provider has not responded to the update yet"
-        why = describe_block(zone, self.context.settings)
-        return why or "dnslb knows no reason for this; report it as a bug"
+        if why := describe_block(zone, self.context.settings):
+            return why
+        # An obstacle that has just cleared leaves the update in one of these two stages.
+        if not self.queue.has_planned(blocked.name):
+            return "the update is being planned"
+        plan = self.queue.plans.get(zone.name)
+        if plan is not None and any(change.key.name == blocked.name for change in plan.changes):
+            return "the update is planned, and will be sent once dnslb has stored its state"
+        return "dnslb knows no reason for this; report it as a bug"
 
     def _describe_selection(self, blocked: BlockedFailover) -> str | None:
         """Describe why dnslb does not want to replace the addresses, or return None if it does."""

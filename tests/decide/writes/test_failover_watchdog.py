@@ -8,10 +8,16 @@ import pytest
 
 from dnslb.daemon.notify.problems import problems_in
 from dnslb.decide.changes import plan
-from dnslb.decide.events_and_actions import LeaseChanged, PublicationChecked, SettingsChanged
+from dnslb.decide.events_and_actions import (
+    LeaseChanged,
+    PublicationChecked,
+    PublishStatus,
+    SettingsChanged,
+)
 from dnslb.decide.selection import balancer as balancer_module
 from dnslb.decide.selection.result import DesiredAddresses, Why
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
+from dnslb.decide.writes import plan_queue
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Capabilities, Failure, RRsetKey, ServerLag, VerificationReport
@@ -88,6 +94,43 @@ def test_bug_in_the_planner_is_caught(monkeypatch):
     monkeypatch.setattr(plan, "_compare", lambda *_: [])
     world.vote_all({A: "down"})
     assert "report it as a bug" in fires_after(world, 30).sentence
+
+
+@pytest.mark.parametrize("zones", [1, 3])
+def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zones, monkeypatch):
+    """It first waits for its turn to be planned, and in a cluster for its intent to be stored."""
+    monkeypatch.setattr(plan_queue, "WORK_PER_PASS", 1)
+    names = [WWW, *(f"www.zone{i}.org" for i in range(1, zones))]
+    world = World(
+        settings(
+            *(balancer(name, A, B) for name in names), guard=GuardSettings(max_withdraw_total=1)
+        ),
+        zones=tuple(name.removeprefix("www.") for name in names),
+    ).start()
+    world.vote_all("up")
+    world.wait(70)
+    world.refuse_reads("connection refused")
+    world.command("sync")
+    world.vote_all({A: "down"})
+    world.wait(40)
+    seen, carry_out = set(), world._carry_out
+
+    def watch(action):
+        if isinstance(action, PublishStatus):
+            seen.update(row.sentence.rpartition(": ")[2] for row in action.status.attention)
+        return carry_out(action)
+
+    monkeypatch.setattr(world, "_carry_out", watch)
+    world.refuse_reads(None)
+    world.hold_commits = True
+    world.command("sync")
+    world.wait(1)
+    world.finish_commits()
+    world.wait(1)
+    assert (world.dns(WWW), blocked(world)) == ((B,), [])
+    assert "the update is planned, and will be sent once dnslb has stored its state" in seen
+    assert not [text for text in seen if "bug" in text]
+    assert ("the update is being planned" in seen) == (zones > 1)
 
 
 def test_unmanaged_record_becomes_one_critical_alert_with_the_approve_command():
