@@ -33,7 +33,7 @@ from dnslb.model.dns.records import (
     ZoneReading,
 )
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
-from dnslb.model.state.stored_state import ConfigDigests
+from dnslb.model.views.status import ConfigView
 
 OK, DOWN, HANGS, DENIED, THROTTLED = "ok", "down", "hangs", "denied", "throttled"
 ENDPOINTS = (Endpoint(Monitor("tcp", "192.0.2.1", 80), "192.0.2.1"),)
@@ -111,8 +111,7 @@ class Member:
         world = self.world
         if world.leader != self.name or world.active in (None, self.settings.digest):
             return None
-        prints = dict.fromkeys(self.settings.by_name, b"")
-        return WantedConfig(len(world.handovers), ConfigDigests(world.active, prints))
+        return WantedConfig(len(world.handovers), ConfigView(world.active, self.settings.by_name))
 
     @property
     def others(self):

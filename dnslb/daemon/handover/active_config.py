@@ -15,7 +15,7 @@ from dnslb.daemon.handover.provider_probe import RECENT_S
 from dnslb.election.interfaces import Successors
 from dnslb.errors import CommandRefused
 from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTarget
-from dnslb.model.state.stored_state import ConfigDigests
+from dnslb.model.views.status import ConfigView
 from dnslb.net.clock import mono_s
 
 SEARCH_EVERY_S = 5.0
@@ -64,14 +64,14 @@ class ActiveConfigHandover:
         context.note("transfer", text)
 
     def _targets(
-        self, active: ConfigDigests, read: Mapping[str, ProbeTarget]
+        self, active: ConfigView, read: Mapping[str, ProbeTarget]
     ) -> dict[str, ProbeTarget]:
         """Return a name of the active configuration to probe at each provider.
 
         The choice varies, in case one zone is broken. A member probes only the providers that are
         marked as failing, and declines one that is marked as stalled if its own writes hung there.
         """
-        settings, names = self._context.settings(), sorted(active.prints)
+        settings, names = self._context.settings(), sorted(active.names)
         self._random.shuffle(names)
         by_provider = {settings.provider_of(name).name: name for name in names}
         return {

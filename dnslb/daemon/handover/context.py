@@ -9,8 +9,7 @@ from typing import NamedTuple
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.election.interfaces import EventRecorder
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import ConfigDigests
-from dnslb.model.views.status import ChangeView
+from dnslb.model.views.status import ChangeView, ConfigView
 from dnslb.ports import Alerts
 
 
@@ -18,7 +17,7 @@ class WantedConfig(NamedTuple):
     """The active configuration, which the leader of ``term`` lacks."""
 
     term: int
-    active: ConfigDigests
+    active: ConfigView
 
 
 @dataclass(frozen=True, slots=True)

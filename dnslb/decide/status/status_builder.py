@@ -50,6 +50,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import (
     AgentView,
     ChangeView,
+    ConfigView,
     LoadBalancerView,
     ReleasedRRset,
     SiteCounts,
@@ -175,6 +176,7 @@ class StatusBuilder:
         alerts += self._gate_alerts(context, agents)
         alerts += self._blocked_alerts
         alerts += self._general_alerts(context, sites, fenced_out)
+        active = self._active_config.lacking
         self._revision += 1
         self.newest = Status(
             revision=self._revision,
@@ -202,7 +204,7 @@ class StatusBuilder:
             dry_run=settings.dry_run,
             counters=dict(counters),
             sites=sites,
-            lacking_config=self._active_config.lacking,
+            lacking_config=None if active is None else ConfigView(active.digest, active.prints),
             old_ttls=dict(self._store.decisions.remembered.old_ttls),
             withdrawn=dict(self._store.decisions.remembered.withdrawn),
             released_rrsets=self._released_rrsets(),

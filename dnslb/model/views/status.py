@@ -6,7 +6,7 @@ changes, so `is` detects changes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import chain, compress, repeat
@@ -23,7 +23,6 @@ from dnslb.model.dns.records import Cause, OldTtl, RRsetKey, ServerLag
 from dnslb.model.election.lease import Lease
 from dnslb.model.names import name_spellings, plain_name
 from dnslb.model.operator_commands import OperatorState, Override, Pause, covering_scopes
-from dnslb.model.state.stored_state import ConfigDigests
 from dnslb.model.votes.health import Report, Verdict, VerdictState
 from dnslb.model.votes.recent_votes import RecentVotes
 
@@ -198,6 +197,13 @@ class SiteView(NamedTuple):
     counts: SiteCounts
     override: Override | None
     """The override that applies to the site in all load balancers, if any."""
+
+
+class ConfigView(NamedTuple):
+    """A configuration's digest, and the names of its load balancers."""
+
+    digest: str
+    names: Collection[str]
 
 
 class DownAddress(NamedTuple):
@@ -501,7 +507,7 @@ class Status:
     """Names an override's subject within a load balancer; see `Settings.display_name`."""
     old_ttls: Mapping[RRsetKey, OldTtl] = field(default_factory=dict)
     """The RRsets whose TTL dnslb has lowered, also before a restart or under another leader."""
-    lacking_config: ConfigDigests | None = field(default=None, repr=False)
+    lacking_config: ConfigView | None = field(default=None, repr=False)
     """The active configuration, if this instance leads with a different one."""
     withdrawn: Mapping[RRsetKey, Iterable[tuple[str, float]]] = field(default_factory=dict)
     """`OwnedRRset.withdrawn` for each RRset that has it."""
