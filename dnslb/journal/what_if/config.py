@@ -125,7 +125,7 @@ class VoteMapper:
         if self._report_indexes is None:
             return replace(report, monitors=self.monitors)
         votes = bytes(UNKNOWN if i is None else report.votes[i] for i in self._report_indexes)
-        pairs = enumerate(self._report_indexes)
+        pairs = ((new, old) for new, old in enumerate(self._report_indexes) if old is not None)
         reasons = {new: report.reasons[old] for new, old in pairs if old in report.reasons}
         return replace(report, monitors=self.monitors, votes=votes, reasons=reasons)
 
