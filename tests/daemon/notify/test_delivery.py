@@ -473,10 +473,10 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
         place = re.search(r"https://[^\"]+logic.azure.com[^\"]+", EXAMPLES["Teams"])
         assert place is not None
         assert await deliver(example("Teams", tmp_path, place[0], url), FIRING) is None
-    (block,) = json.loads(received.bodies[0])["attachments"][0]["content"]["body"]
-    assert block["text"].startswith(
-        "critical: all endpoints down (www) [fra-1]\n\n  www is down: a & b"
-    )
+    blocks = json.loads(received.bodies[0])["attachments"][0]["content"]["body"]
+    title, sentence, _ = (block["inlines"][0]["text"] for block in blocks)
+    assert title.startswith("critical: all endpoints down (www)")
+    assert sentence == "  www is down: a & b"
 
 
 async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:

@@ -1,0 +1,134 @@
+"""The shipped notification scripts keep foreign text as text, and stay within their limits."""
+
+from __future__ import annotations
+
+import email
+import email.policy
+import io
+import json
+import re
+import sys
+import threading
+from collections.abc import Callable
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from tests.tidy import ROOT
+
+FOREIGN = "[approve](http://example.net/) *now* <!channel> {{DATE(2026-01-01T00:00:00Z)}}"
+HUGE = "critical: first\n" + f"  {'ü😀<' * 5000}\n" * 80
+MESSAGE = {
+    "id": "5f0c",
+    "message_id": "5f0c-1",
+    "state": "firing",
+    "severity": "critical",
+    "summary": "www is down",
+    "text": "critical: www is down",
+    "instance_id": "fra-1",
+    "since": "2026-01-01T00:00:00+00:00",
+    "at": "2026-01-01T00:00:10+00:00",
+}
+
+
+def run(script: str, **fields: str) -> None:
+    if script == "slack":
+        page = (ROOT / "docs/operations/alerting.md").read_text()
+        (source,) = re.findall(r"### Slack\n.*?```python\n(.*?)```", page, re.DOTALL)
+    else:
+        source = (ROOT / "docs/deploy/notify" / script).read_text()
+    with patch.object(sys, "stdin", io.StringIO(json.dumps(MESSAGE | fields))):
+        exec(source, {})
+
+
+def posted(script: str, wait: Callable[[], object] = tuple, **fields: str) -> list[bytes]:
+    """Return the bodies of the script's requests; each is answered after ``wait`` returns."""
+    with patch("urllib.request.urlopen", side_effect=lambda *_, **__: wait()) as urlopen:
+        try:
+            run(script, **fields)
+        except SystemExit as exit_:
+            if exit_.code:
+                raise
+    return [call.args[0].data for call in urlopen.call_args_list]
+
+
+def text_runs(body: bytes) -> list[dict[str, Any]]:
+    blocks = json.loads(body)["attachments"][0]["content"]["body"]
+    assert {block["type"] for block in blocks} == {"RichTextBlock"}
+    return [run for block in blocks for run in block["inlines"]]
+
+
+def test_teams_gets_foreign_text_without_markdown_or_functions() -> None:
+    (body,) = posted("teams", text=FOREIGN)
+    (run,) = text_runs(body)
+    assert "{{" not in run["text"]
+    assert run["text"].replace("\u200b", "") == FOREIGN
+    assert run.keys() == {"type", "text"}
+
+
+def test_teams_links_only_to_the_manual() -> None:
+    manual = "https://wiki.example.org"
+    text = f"see {manual}/alerts.md#all-down. Not {manual}.example.net/ or http://example.net/"
+    (body,) = posted("teams", text=text, manual=f"{manual}/reference/alerts.md#outage")
+    runs = text_runs(body)
+    assert "".join(run["text"] for run in runs) == text
+    links = [run["selectAction"]["url"] for run in runs if "selectAction" in run]
+    assert links == [f"{manual}/alerts.md#all-down"]
+
+
+@pytest.mark.parametrize("text", [HUGE, "critical: first" + "\nshort" * 2000], ids=["wide", "long"])
+def test_teams_card_is_shortened_to_28_kb(text: str) -> None:
+    (body,) = posted("teams", text=text)
+    assert len(body.decode().encode("utf-16")) <= 28_000
+    first, *_, last = text_runs(body)
+    assert (first["text"], last["text"]) == ("critical: first", "(shortened; see dnslbctl status)")
+
+
+def test_slack_gets_foreign_text_without_formatting() -> None:
+    (body,) = map(json.loads, posted("slack", text=FOREIGN))
+    assert "<" not in body["text"]
+    assert (body["mrkdwn"], body["unfurl_links"], body["unfurl_media"]) == (False, False, False)
+
+
+def test_slack_text_is_shortened_to_40000_characters() -> None:
+    (body,) = map(json.loads, posted("slack", text="&" * 50_000))
+    assert len(body["text"]) <= 40_000
+    assert body["text"].endswith("&amp;")
+
+
+def test_pagerduty_event_is_shortened_to_512_kb() -> None:
+    (body,) = posted("pagerduty", text=HUGE, summary=HUGE)
+    assert len(body) <= 512_000
+    assert 1000 < len(json.loads(body)["payload"]["summary"].encode()) <= 1024
+
+
+def test_pagerduty_resolutions_do_not_wait_for_each_other() -> None:
+    """In sequence, two slow requests would exceed the time limit of the command."""
+    assert len(posted("pagerduty", threading.Barrier(2, timeout=60).wait, state="resolved")) == 2
+
+
+def test_pagerduty_failure_fails_the_command() -> None:
+    with patch("urllib.request.urlopen", side_effect=TimeoutError), pytest.raises(TimeoutError):
+        run("pagerduty", state="resolved")
+
+
+@pytest.mark.parametrize(
+    ("script", "count"), [("pagerduty", 0), ("prometheus-alerts", 0), ("teams", 1), ("slack", 1)]
+)
+def test_failover_event_reaches_a_chat_but_no_pager(script: str, count: int) -> None:
+    assert len(posted(script, state="event", severity="info")) == count
+
+
+@pytest.mark.parametrize(
+    "summary", ["a\nBcc: x@example.net", "=?utf-8?q?a=0ABcc:_x@example.net?=", "ü" * 5000]
+)
+def test_mail_keeps_foreign_text_inside_its_subject_and_body(summary: str) -> None:
+    with patch("smtplib.SMTP") as smtp:
+        run("mail", summary=summary, text=summary)
+    sent = smtp().__enter__().send_message.call_args.args[0].as_bytes()
+    mail = email.message_from_bytes(sent, policy=email.policy.default)
+    assert "Bcc" not in mail
+    assert "".join(mail["Subject"].split())[:50] == "".join(f"firing:{summary}".split())[:50]
+    assert mail.get_content() == f"{summary}\n"
+    assert max(map(len, sent.splitlines())) <= 998  # RFC 5322, section 2.1.1
