@@ -30,6 +30,7 @@ from dnslb.decide.events_and_actions import (
     Committed,
     DeadlineReached,
     Event,
+    ExpediteZone,
     FindZones,
     GiveUpLease,
     LeaseChanged,
@@ -483,6 +484,8 @@ class Reconciler:
                 self._zones.worker(plan.zone).apply_nowait(plan)
             case CancelWrite(zone):
                 self._zones.recall_nowait(zone)
+            case ExpediteZone(zone):
+                self._zones.worker(zone).expedite_nowait()
             case ClaimMarker(zone, token, names):
                 self._zones.worker(zone).take_fence_nowait(token, names)
             case ReadZone(zone) | ReadMarker(zone):

@@ -293,6 +293,13 @@ class CancelWrite:
 
 
 @dataclass(frozen=True, slots=True)
+class ExpediteZone:
+    """Action: put a zone's pending claim or read first, because a failover is waiting for it."""
+
+    zone: str
+
+
+@dataclass(frozen=True, slots=True)
 class PublishMonitorList:
     """Action: keep this monitor list published for the agents, while the lease holds.
 
@@ -383,6 +390,7 @@ Action = (
     | ReadZone
     | ApplyPlan
     | CancelWrite
+    | ExpediteZone
     | VerifyPropagation
     | PublishMonitorList
     | UseEndpoints

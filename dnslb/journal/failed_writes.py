@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -39,6 +39,7 @@ class _Outcome(msgspec.Struct):
     plan: str = ""
     took_s: float = 0.0
     failure: Failure | None = None
+    exceptions: tuple[tuple[Failure, tuple[RRsetKey, ...]], ...] = ()
 
 
 class FailurePeriod(NamedTuple):
@@ -167,6 +168,11 @@ class _FailurePeriodBuilder:
     def _add_outcome(self, name: str, outcome: _Outcome, wall: float) -> None:
         zone, failure = outcome.zone, outcome.failure
         current = self._ongoing_failures.get(zone)
+        sent_wall = wall - outcome.took_s - (_WRITE_DELAY_S if name == "written" else 0.0)
+        sent_wall = max(sent_wall, self._written_wall.get(zone, 0.0))
+        for other, keys in outcome.exceptions:
+            if other.kind != "gated":
+                self._refuse(zone, keys, sent_wall, wall)
         if failure is None:
             if name == "written":
                 self._end(zone, wall)
@@ -174,17 +180,20 @@ class _FailurePeriodBuilder:
             elif name == "read" and current is not None:
                 current.read_wall = min(current.read_wall, wall)
         elif failure.kind != "gated":
-            sent_wall = wall - outcome.took_s - (_WRITE_DELAY_S if name == "written" else 0.0)
-            sent_wall = max(sent_wall, self._written_wall.get(zone, 0.0))
-            if failure.kind == "refused" and name == "written":
-                for key in self._keys.get(outcome.plan, ()):
-                    refused = self._refused.get(key) or FailurePeriod(zone, key, sent_wall, 0.0)
-                    self._refused[key] = refused._replace(ended_wall=wall + REFUSED_S_MAX)
+            if (failure.kind == "refused" or failure.is_isolated) and name == "written":
+                others = (keys for _, keys in outcome.exceptions)
+                own = self._keys.get(outcome.plan, set()).difference(*others)
+                self._refuse(zone, own, sent_wall, wall)
                 return
             if current is not None and current.read_wall < sent_wall:
                 self._end(zone, wall)
             span = self._ongoing_failures.setdefault(zone, _OngoingFailure(sent_wall))
             span.sent_wall, span.read_wall = sent_wall, math.inf
+
+    def _refuse(self, zone: str, keys: Iterable[RRsetKey], sent_wall: float, wall: float) -> None:
+        for key in keys:
+            refused = self._refused.get(key) or FailurePeriod(zone, key, sent_wall, 0.0)
+            self._refused[key] = refused._replace(ended_wall=wall + REFUSED_S_MAX)
 
     def _end(self, zone: str, wall: float) -> None:
         if (span := self._ongoing_failures.pop(zone, None)) is not None:

@@ -132,4 +132,27 @@ PAST_BUGS = {
         raft_profile="lan",
         ipv6=(2,),
     ),
+    "a refused name and one SERVFAIL delay the withdrawal at another name": Scenario(
+        880117,
+        (
+            Name("n0", (1, 3), check="bare-path", down_after=5),
+            Name("n1", (1, 2, 3), check="bare-path", down_after=5),
+        ),
+        (
+            Step("start", wait=9),
+            Step("fail", 1, how="timeout"),
+            Step("replace", 0, "n0.example.org", "5", 0),
+            Step("replace", 3, "n1.example.org", "5", 0),
+            Step("wait", wait=0.5),
+            Step("repair"),
+            Step("refuse", 6, "n0.example.org", wait=0),
+            Step("replace", 0, "n0.example.org", "6", 0),
+            Step("wait", wait=5),
+            fail(1, wait=3),
+            Step("recover", 1),
+            Step("glitch", how="error", wait=0),
+            Step("fail", 2, how="timeout"),
+        ),
+        slow=(2, 7),
+    ),
 }

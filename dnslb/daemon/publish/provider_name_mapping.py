@@ -21,6 +21,7 @@ from dnslb.model.dns.records import (
     Capabilities,
     Change,
     ExpectedRRset,
+    PartlyWritten,
     Plan,
     Rollback,
     RRset,
@@ -191,7 +192,14 @@ class _Write:
         self._back = back
 
     async def send(self) -> WriteReceipt:
-        receipt = await self._write.send()
+        try:
+            return self._qualify(await self._write.send())
+        except PartlyWritten as partial:
+            partial.unwritten = {_key(k, self._back): one for k, one in partial.unwritten.items()}
+            partial.receipt = partial.receipt and self._qualify(partial.receipt)
+            raise
+
+    def _qualify(self, receipt: WriteReceipt) -> WriteReceipt:
         return replace(
             receipt,
             rrsets=tuple(_rrset(one, self._back) for one in receipt.rrsets),

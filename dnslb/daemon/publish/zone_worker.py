@@ -7,10 +7,12 @@ The controller decides what to read and write, when to retry, and what a failure
 from __future__ import annotations
 
 import logging
+import math
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from functools import cached_property
 from types import TracebackType
 
 import trio
@@ -41,9 +43,11 @@ from dnslb.model.dns.records import (
     AdvisedFailure,
     Failure,
     FailureKind,
+    PartlyWritten,
     Plan,
     ReadOutcome,
     Rollback,
+    RRsetKey,
     WriteOutcome,
     WriteReceipt,
     ZoneReading,
@@ -54,6 +58,7 @@ from dnslb.model.operator_commands import Pause, covering_scopes
 from dnslb.model.views.status import DNS_SERVER, AlertFacts, Status
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Watched
+from dnslb.providers.common.call_order import CURRENT_TURN, JobQueue, Rank, Turn
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.zone_worker")
@@ -233,13 +238,9 @@ TURN_S_MAX = 3600.0
 
 With a thousand zones, most of that time is spent queueing.
 """
-ZONES_AT_ONCE = 64
-"""The maximum number of zones with the same kind of job in progress.
-
-There can be thousands of zones, so time spent queueing does not count towards their timeouts.
-"""
 CLOSE_S_MAX = 1.0
 _CANCELLED_MESSAGE = "not sent: the change is no longer needed"
+_POSTPONED = Failure("gated", "not sent: the rest of this update will be planned again")
 
 Job = ReadZone | ReadMarker | FencingToken | Plan
 Tell = Callable[[Event], None]
@@ -267,27 +268,15 @@ async def _never_roll_back(plan: Plan) -> Rollback | None:
     return None
 
 
-class JobLimiters:
-    """Separate concurrency limits for reads, marker operations, withdrawals and other writes.
-
-    One kind of job therefore never waits for another. ``at_once`` is infinite for providers that
-    schedule their own calls.
-    """
-
-    def __init__(self, at_once: float = ZONES_AT_ONCE) -> None:
-        self._read_limiter = trio.CapacityLimiter(at_once)
-        self._marker_limiter = trio.CapacityLimiter(at_once)
-        self._write_limiter = trio.CapacityLimiter(at_once)
-        self._withdrawal_limiter = trio.CapacityLimiter(at_once)
-
-    def of(self, job: Job) -> trio.CapacityLimiter:
-        if isinstance(job, Plan):
-            withdraws = any(change.withdrawn for change in job.changes)
-            return self._withdrawal_limiter if withdraws else self._write_limiter
-        return self._read_limiter if isinstance(job, ReadZone) else self._marker_limiter
+def _rank_of(job: Job) -> Rank:
+    if isinstance(job, Plan):
+        return Rank.FAILOVER if job.is_failover else Rank.WRITE
+    if isinstance(job, ReadZone) and job.scan:
+        return Rank.SCAN
+    return Rank.CLAIM if isinstance(job, FencingToken) else Rank.READ
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class WorkerContext:
     """The dependencies shared by all zone workers of one provider."""
 
@@ -305,7 +294,11 @@ class WorkerContext:
     review: Review = _never_roll_back
     """Returns the part of a written plan that must be rolled back, if any."""
     finds_at_once: int = 8
-    turns: JobLimiters = field(default_factory=JobLimiters)
+
+    @cached_property
+    def queue(self) -> JobQueue:
+        """The queue of all zones' jobs. Time spent in it does not count towards their timeouts."""
+        return JobQueue(self.provider.capabilities.zones_at_once or math.inf)
 
     def timeout_with_queueing_s(self, limit_s: float) -> float:
         """Return the timeout ``limit_s``, extended if the provider has a rate limit that requests
@@ -326,7 +319,8 @@ class ZoneWorker:
 
     At most one plan is queued: a newer plan replaces it. Every request produces exactly one result
     event. Nothing waits between the write gate's check and the first byte sent (`safety.md` 1.8). A
-    partly sent plan is never reported as successful.
+    write stops between two calls for a failover, and between two batches for any newer plan. The
+    result of a partly sent plan names the changes that were left out.
     """
 
     def __init__(self, zone: str, context: WorkerContext) -> None:
@@ -336,12 +330,14 @@ class ZoneWorker:
         self._wakeup = trio.Event()
         self._is_cancelled = False
         self._names: tuple[str, ...] = ()
-        self._queueing: trio.CancelScope | None = None
+        self._running: Job | None = None
+        self._is_expedited = False
+        self._turn = Turn(context.queue)
 
     def read_nowait(self, wanted: ReadZone | ReadMarker) -> None:
         """Queue a read of the zone or of its ownership marker, after the jobs already queued."""
         self._jobs.append(wanted)
-        self._wakeup.set()
+        self._on_jobs_changed()
 
     def take_fence_nowait(self, token: FencingToken, names: tuple[str, ...] = ()) -> None:
         """Queue a job that writes ``token`` and the list of ``names`` into the zone's ownership
@@ -349,92 +345,107 @@ class ZoneWorker:
         """
         self._names = names
         self._jobs.append(token)
-        self._wakeup.set()
+        self._on_jobs_changed()
+
+    def expedite_nowait(self) -> None:
+        """Rank the zone's current jobs as a failover, because one is waiting for them."""
+        self._is_expedited = True
+        self._on_jobs_changed()
 
     def apply_nowait(self, plan: Plan) -> None:
         """Queue a plan for writing. Any earlier plan that is still queued is reported as
         superseded.
 
-        If a read of this zone is waiting behind other zones, the plan goes ahead of that read. A
-        failover must not wait for thousands of zones, and each write is checked against the zone's
-        contents anyway.
+        The plan goes ahead of a read that waits behind other zones, and a failover ahead of any
+        read that has not started. Each write is checked against the zone's contents anyway.
         """
         self._clear_slot("replaced by a newer plan")
-        if self._queueing is not None and self._jobs and isinstance(self._jobs[0], ReadZone):
+        is_read_next = bool(self._jobs) and isinstance(self._jobs[0], ReadZone)
+        if is_read_next and (plan.is_failover or self._context.queue.is_waiting(self._turn)):
             self._jobs.appendleft(plan)
-            self._queueing.cancel()
         else:
             self._jobs.append(plan)
-        self._wakeup.set()
+        self._on_jobs_changed()
 
     def recall_nowait(self) -> None:
         """Cancel the zone's unsent plan, whether it is queued or already being prepared."""
         self._clear_slot(_CANCELLED_MESSAGE)
         self._is_cancelled = True
+        self._on_jobs_changed()
+
+    @property
+    def _queued_plan(self) -> Plan | None:
+        return next((job for job in self._jobs if isinstance(job, Plan)), None)
 
     def _clear_slot(self, why: str) -> None:
-        for job in self._jobs:
-            if isinstance(job, Plan):
-                self._jobs.remove(job)
-                self._end(job, Failure("gated", why))
-                break
+        if (plan := self._queued_plan) is not None:
+            self._jobs.remove(plan)
+            self._context.tell(WriteEnded(WriteOutcome(plan, Failure("gated", why))))
 
-    def _drop_outdated(self, written: Plan) -> None:
-        """Drop the queued plan if it expects records that the plan ``written`` has just replaced.
+    def _on_jobs_changed(self) -> None:
+        """Give the zone the rank of its most urgent job, and let a failover displace a write."""
+        running, queued = self._running, self._queued_plan
+        ranks = [_rank_of(job) for job in (running, *self._jobs) if job is not None]
+        self._is_expedited &= bool(ranks)
+        rank = Rank.FAILOVER if self._is_expedited else min(ranks, default=Rank.SCAN)
+        self._context.queue.rerank(self._turn, rank)
+        # A newer failover that repeats all changes of the running write gains nothing by ending it.
+        self._turn.is_displaced = (
+            isinstance(running, Plan)
+            and queued is not None
+            and queued.is_failover
+            and not running.keys <= queued.keys
+        )
+        self._wakeup.set()
 
-        Sending it would only cause a conflict and waste provider calls. The controller makes a new
-        plan.
+    def _drop_outdated(self, outcome: WriteOutcome) -> None:
+        """Drop the queued plan if it has a change that was just overwritten or refused.
+
+        Sending it would only waste provider calls. The controller makes a new plan.
         """
-        after = {change.key: change.after for change in written.changes}
-        waiting = (change for job in self._jobs if isinstance(job, Plan) for change in job.changes)
-        if any(change.before != after.get(change.key, change.before) for change in waiting):
+        if (queued := self._queued_plan) is None:
+            return
+        after, result = {c.key: c.after for c in outcome.plan.changes}, outcome.result
+        if isinstance(result, WriteReceipt):
+            if any(one.before != after.get(one.key, one.before) for one in queued.changes):
+                self._clear_slot(
+                    "not sent: another write changed the records first, so this update will be "
+                    "planned again"
+                )
+        elif (result.kind == "refused" or result.is_isolated) and queued.keys & after.keys():
             self._clear_slot(
-                "not sent: another write changed the records first, so this update will be "
+                "not sent: the provider refused the previous update, so this update will be "
                 "planned again"
             )
 
     async def run(self) -> None:
         """Run the zone's queued jobs until cancelled."""
+        CURRENT_TURN.set(self._turn)
         while True:
             while not self._jobs:
                 self._wakeup = trio.Event()
                 await self._wakeup.wait()
-            turns = self._context.turns.of(self._jobs[0])
-            with trio.CancelScope() as self._queueing:
-                await turns.acquire()
-            is_first, self._queueing = not self._queueing.cancelled_caught, None
-            if not is_first:
-                continue
-            try:
-                # While this worker waited for the concurrency limit, the job may have been
-                # cancelled, or another kind of job may have been queued ahead of it.
-                if self._jobs and turns is self._context.turns.of(self._jobs[0]):
-                    await self._do(self._jobs.popleft())
-            finally:
-                turns.release()
+            async with self._context.queue.slot(self._turn):
+                if self._jobs:  # A plan may have been cancelled meanwhile.
+                    self._running = self._jobs.popleft()
+                    self._on_jobs_changed()
+                    await self._do(self._running)
+            self._running = None
+            self._on_jobs_changed()
 
     async def _do(self, job: Job) -> None:
         if isinstance(job, Plan):
             self._is_cancelled = False
-            began = self._context.clock.now().mono
-            result = await self._write(job)
-            self._end(job, result, self._context.clock.now().mono - began)
-            if isinstance(result, WriteReceipt):
-                self._drop_outdated(job)
-            elif result.kind == "refused":
-                self._clear_slot(
-                    "not sent: the provider refused the previous update, so this update will "
-                    "be planned again"
-                )
+            outcome = await self._write(job)
+            self._context.tell(WriteEnded(outcome))
+            for part in outcome.parts():
+                self._drop_outdated(part)
         elif isinstance(job, ReadZone):
             await self._read(job)
         elif isinstance(job, ReadMarker):
             self._context.tell(await self._read_marker())
         else:
             self._context.tell(await self._take_fence(job))
-
-    def _end(self, plan: Plan, result: WriteReceipt | Failure, took_s: float = 0.0) -> None:
-        self._context.tell(WriteEnded(WriteOutcome(plan, result, took_s)))
 
     # ---------------------------------------------------------------------------- the marker
 
@@ -491,19 +502,33 @@ class ZoneWorker:
 
     # ------------------------------------------------------------------------------- writing
 
-    async def _write(self, plan: Plan) -> WriteReceipt | Failure:
+    async def _write(self, plan: Plan) -> WriteOutcome:
         """Write the plan in as many batches as the provider needs; stop at the first failure."""
+        context = self._context
+        began_mono = context.clock.now().mono
         done: list[WriteReceipt] = []
-        for planned in _split_into_batches(plan, self._context.provider.capabilities.batch_max):
+        failed: dict[RRsetKey, Failure] = {}
+        for planned in _split_into_batches(plan, context.provider.capabilities.batch_max):
+            if failed or (done and self._queued_plan is not None):
+                failed |= dict.fromkeys(sorted(planned.keys), _POSTPONED)
+                continue
             basis = done[-1].basis if done else None
             part = planned if basis is None else replace(planned, basis=basis)
-            result = await self._write_part(part)
+            try:
+                result = await self._write_part(part)
+            except PartlyWritten as partial:
+                done += filter(None, [partial.receipt])
+                for key, error in partial.unwritten.items():
+                    failure = error and replace(context.failure(error), is_isolated=True)
+                    failed[key] = failure or _POSTPONED
+                continue
             if isinstance(result, WriteReceipt):
                 result = await self._roll_back_rejected(part, result)
             if isinstance(result, Failure):
-                return result if not done else _partial_failure(result, len(done))
-            done.append(result)
-        return _merge_receipts(done)
+                failed = dict.fromkeys(sorted(part.keys), result)
+            else:
+                done.append(result)
+        return _to_outcome(plan, done, failed, context.clock.now().mono - began_mono)
 
     async def _roll_back_rejected(
         self, plan: Plan, receipt: WriteReceipt
@@ -514,6 +539,7 @@ class ZoneWorker:
         found = await self._context.review(plan)
         if found is None:
             return receipt
+        self._running, self._turn.is_displaced = None, False  # Nothing may displace a rollback.
         undone = await self._write_part(found.undo)
         sentence = found.sentence
         if isinstance(undone, Failure):
@@ -537,12 +563,16 @@ class ZoneWorker:
             if prepared is not None:
                 took_s = context.clock.now().mono - began_mono
                 return await self._send(plan, lease.token, prepared, took_s)
+        except PartlyWritten:
+            raise
         except ProviderError as error:
             return context.failure(error)
         sentence = f"preparing the write took longer than {PREPARE_S_MAX:g} s"
         return Failure("temporary", sentence, jitter=context.jitter())
 
     def _refuses(self, plan: Plan, token: FencingToken | None = None) -> str | None:
+        if self._turn.is_displaced:
+            return _POSTPONED.sentence
         return _CANCELLED_MESSAGE if self._is_cancelled else self._context.gate.refuses(plan, token)
 
     async def _send(
@@ -551,7 +581,7 @@ class ZoneWorker:
         context = self._context
         try:
             refusal = self._refuses(plan, token)
-            if took_s > PREPARE_S_MAX and any(isinstance(job, Plan) for job in self._jobs):
+            if took_s > PREPARE_S_MAX and self._queued_plan is not None:
                 refusal = refusal or "not sent: replaced by a newer plan while it was queued"
             if refusal is not None:
                 return Failure("gated", refusal, jitter=context.jitter())
@@ -578,17 +608,15 @@ def _split_into_batches(plan: Plan, batch_max: int) -> list[Plan]:
     return [replace(plan, changes=changes[at : at + batch_max]) for at in starts]
 
 
-def _partial_failure(failure: Failure, writes: int) -> Failure:
-    """Adjust the failure of a plan whose earlier batches were already written.
-
-    The kind "gated" would mean that nothing was written, so it becomes "unknown", which makes the
-    controller reread the zone.
-    """
-    kind: FailureKind = "unknown" if failure.kind == "gated" else failure.kind
-    sentence = (
-        f"the update was only partly written (batches completed: {writes}): {failure.sentence}"
-    )
-    return replace(failure, kind=kind, sentence=sentence)
+def _to_outcome(
+    plan: Plan, done: list[WriteReceipt], failed: Mapping[RRsetKey, Failure], took_s: float
+) -> WriteOutcome:
+    groups: dict[Failure, list[RRsetKey]] = {}
+    for key, failure in failed.items():
+        groups.setdefault(failure, []).append(key)
+    result = _merge_receipts(done) if done else min(groups, key=lambda one: one.kind == "gated")
+    others = tuple((one, tuple(keys)) for one, keys in groups.items() if one is not result)
+    return WriteOutcome(plan, result, took_s, others)
 
 
 def _merge_receipts(receipts: list[WriteReceipt]) -> WriteReceipt:

@@ -7,7 +7,7 @@ freezes that load balancer and continues with the others (`safety.md` 4.8).
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth, HealthChange
@@ -80,6 +80,8 @@ class Balancer:
         """The excluded addresses that have recovered, and await manual failback."""
         self.relieved = NO_ADDRESSES
         """The healthy standbys that leave DNS because a previously published address recovered."""
+        self._removed: Collection[str] = ()
+        """The addresses that are no longer configured, but in DNS and not known to be down."""
         self.has_flap_history = False
         """Whether any address may have flap history that is worth storing."""
         self.due_mono: float | None = None
@@ -94,6 +96,10 @@ class Balancer:
     def unhealthy(self) -> frozenset[str]:
         """The addresses that are unhealthy by the agents' votes, and not because of an override."""
         return frozenset(self.dampers) - self.healthy - self.unknown - self.excluded
+
+    def is_out_of_service(self, address: str) -> bool:
+        """Return whether a published address is down, drained or foreign, and so must not stay."""
+        return not (address in self.healthy or address in self.unknown or address in self._removed)
 
     @property
     def healthy_count(self) -> int:
@@ -135,6 +141,7 @@ class Balancer:
 
         self._failback.note_failures(self.health, context)
         history = self._update_history(context)
+        self._removed = history.removed
         inputs = SelectionInput(self.lb.policy, states.candidates, context.published, history)
         desired = choose_addresses(inputs)
         self.first = None if context.owned else self.first or FirstPublication(context.now.mono)

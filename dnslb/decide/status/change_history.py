@@ -177,9 +177,13 @@ class ChangeHistory:
         self.revision += 1
 
     def _pop_in_flight(self, plan: Plan) -> list[ChangeView]:
-        """Remove and return the changes of a plan whose write has ended."""
-        here = self._zones.get(plan.zone)
-        return [] if here is None else here.applying.pop(plan.id, [])
+        """Remove and return the changes of a plan, or a part of one, whose write has ended."""
+        if (here := self._zones.get(plan.zone)) is None:
+            return []
+        views, keys = here.applying.pop(plan.id, []), plan.keys
+        if rest := [view for view in views if view.key not in keys]:
+            here.applying[plan.id] = rest
+        return [view for view in views if view.key in keys]
 
     def record_superseded(self, plan: Plan) -> None:
         """Forget the changes of a plan that was cancelled before it was sent.

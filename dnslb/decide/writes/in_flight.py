@@ -49,7 +49,8 @@ class WritesInFlight:
         """Run the final safety check on a plan, and return its `ApplyPlan` action."""
         zone, plan, changes, _, made = intent
         self._zones.changed.add(zone.name)
-        outgoing = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot)
+        is_failover = any(change.key.name in zone.quarantine.failovers for change in changes)
+        outgoing = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot, is_failover)
         if outgoing.id in zone.outstanding:
             return []
         owned = {name for name in self._zones.names_in(zone.name) if name in settings.by_name}
@@ -93,10 +94,8 @@ class WritesInFlight:
             zone.record_unanswered(plan, approvals)
         if failure.kind == "gated":
             zone.wait_for_lease(now)
-        elif zone.quarantine.is_refusal(plan.changes, failure):
-            zone.record_refusal(plan, failure, now)
         else:
-            zone.record_write_failure(failure, now)
+            zone.record_write_failure(plan, failure, now)
             self._zones.record_outage_failure(zone.name, zone.write_errors, failure)
 
     def record_receipt(

@@ -52,6 +52,8 @@ class PlanQueue:
         """By zone, the names that differ from their desired state or have not been compared yet."""
         self.withdrawing: set[str] = set()
         """The zones that may have to withdraw an address; they are planned first."""
+        self._failing: set[str] = set()
+        """The names that have, or may have, a failed or drained address to withdraw."""
         self.queued = WorkQueue(self.withdrawing.__contains__)
         self._incomplete: set[str] = set()
         """The zones that will be planned only once all their names have been evaluated.
@@ -83,6 +85,7 @@ class PlanQueue:
         """Stop tracking the load balancers that are not in ``names``."""
         for unsynced in self._unsynced_names.values():
             unsynced.intersection_update(names)
+        self._failing.intersection_update(names)
 
     def clear(self) -> None:
         """Drop all plans and queued work."""
@@ -115,8 +118,8 @@ class PlanQueue:
 
     def add_changed(
         self, evaluated: Iterable[str], inputs: PlanningInputs, basis: tuple[object, ...]
-    ) -> None:
-        """Queue the zones that must be planned again.
+    ) -> list[str]:
+        """Queue the zones that must be planned again, and return those to expedite.
 
         ``basis`` has the inputs that all plans share. If it has changed, all unfinished zones are
         queued.
@@ -124,9 +127,12 @@ class PlanQueue:
         changed = {*self._zones.changed, *self.due.pop_due(inputs.now.mono)}
         for name in evaluated:
             zone, balancer = self._zones.zone_of(name), self._balancers.by_name[name]
+            self._failing.discard(name)
             if zone is None:
                 continue
             if not self._is_in_sync(balancer, zone, inputs):
+                if self._may_need_failover(balancer):
+                    self._failing.add(name)
                 self._unsynced_names.setdefault(zone.name, set()).add(name)
                 changed.add(zone.name)
                 if self._published(name).difference(balancer.desired.addresses):
@@ -145,6 +151,29 @@ class PlanQueue:
         self._intents.discard(changed)
         if has_new_basis:
             self._intents.discarded.clear()
+        return list(self._awaited_zones(changed))
+
+    def has_failed(self, name: str, withdrawn: Iterable[str]) -> bool:
+        """Return whether any of a name's ``withdrawn`` addresses is down or drained."""
+        balancer = self._balancers.by_name.get(name)
+        return balancer is not None and any(map(balancer.is_out_of_service, withdrawn))
+
+    def _may_need_failover(self, balancer: Balancer) -> bool:
+        """Return whether DNS may have an address of the load balancer that has to leave at once."""
+        name = balancer.lb.name
+        read, stored = self._zones.published(name), self._store.owned_addresses(name)
+        if read is None and stored is None:
+            return bool(balancer.unhealthy or balancer.excluded)
+        known = {*(read or ()), *(stored or ())}
+        return self.has_failed(name, known.difference(balancer.desired.addresses))
+
+    def _awaited_zones(self, changed: set[str]) -> Iterator[str]:
+        """Yield the zones in which a failover waits for the claim or read in progress."""
+        for name in sorted(changed) if self._failing else ():
+            zone = self._zones.by_name.get(name)
+            is_busy = zone is not None and (zone.reading or zone.claiming is not None)
+            if is_busy and not self._failing.isdisjoint(self._unsynced_names.get(name, ())):
+                yield name
 
     def _published(self, name: str) -> set[str]:
         return set(self._zones.published(name) or ())

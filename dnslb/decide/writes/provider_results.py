@@ -18,8 +18,9 @@ from dnslb.decide.writes.ownership_after_migration import RelocatedOwnership
 from dnslb.decide.writes.verification import proxied_among
 from dnslb.decide.writes.write_dispatch import WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.zone import Approvals
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import Failure
+from dnslb.model.dns.records import Failure, WriteOutcome
 from dnslb.model.election.lease import FencingToken
 
 
@@ -120,17 +121,25 @@ class ProviderResults:
         self._balancers.evaluate_soon(names)
 
     def on_write_ended(self, event: WriteEnded, now: Now) -> None:
-        plan, result, in_flight = event.outcome.plan, event.outcome.result, self._writer.in_flight
+        plan, in_flight = event.outcome.plan, self._writer.in_flight
         self._zones.changed.add(plan.zone)
-        names = {change.key.name for change in plan.changes}
         approvals, is_relevant = in_flight.approvals.pop(plan.id, {}), in_flight.end(plan)
+        for part in event.outcome.parts():
+            self._on_part_ended(part, approvals, now, is_relevant=is_relevant)
+
+    def _on_part_ended(
+        self, outcome: WriteOutcome, approvals: Approvals, now: Now, *, is_relevant: bool
+    ) -> None:
+        """Apply and report the result that some or all changes of a write have in common."""
+        plan, result, in_flight = outcome.plan, outcome.result, self._writer.in_flight
+        names = {change.key.name for change in plan.changes}
         if is_relevant and (not isinstance(result, Failure) or result.kind == "conflict"):
             for change in plan.changes:
                 self._writer.planner.rewrites.note_reverted(change.key)
         if isinstance(result, Failure):
             if is_relevant:
                 in_flight.record_failure(plan, result, approvals, now)
-            self._listener.on_write_ended(event.outcome, approvals, [], now)
+            self._listener.on_write_ended(outcome, approvals, [], now)
             if result.kind == "refused" and len(names) == 1:
                 self._zones.repeat_lookups(names)
             self._stop_if_fenced(result, now)
@@ -143,4 +152,4 @@ class ProviderResults:
             self._writer.queue.record_written(plan)
         zone, plans = self._zones.by_name.get(plan.zone), {c.key: plan.id for c in plan.changes}
         proxied = proxied_among(zone, plans, now) if zone and result.proxied else []
-        self._listener.on_write_ended(event.outcome, approvals, proxied, now)
+        self._listener.on_write_ended(outcome, approvals, proxied, now)

@@ -15,7 +15,7 @@ from dnslb.decide.changes.active_config import ActiveConfiguration
 from dnslb.decide.changes.plan import Planner
 from dnslb.decide.changes.withdrawals import apply_guard
 from dnslb.decide.changes.zone_plan import PlanningInputs, ZoneDraft, ZonePlan
-from dnslb.decide.events_and_actions import Action, CancelWrite, Commit
+from dnslb.decide.events_and_actions import Action, CancelWrite, Commit, ExpediteZone
 from dnslb.decide.guard.startup_gate import StartupGate
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.balancer_set import BalancerSet
@@ -71,7 +71,10 @@ def _find_block(zone: ZoneState, context: PassContext) -> WriteBlock | None:
     if settings.provider_of(zone.name).capabilities.marked and zone.fence != lease.token:
         return "unclaimed"
     if zone.outstanding:
-        return "in-flight" if len(zone.outstanding) > 1 else None
+        # A failover takes the place of a queued routine plan.
+        *earlier, queued = zone.outstanding.values()
+        may_replace = bool(zone.quarantine.failovers) and not queued.is_failover
+        return "in-flight" if earlier and not may_replace else None
     if now.mono < zone.not_before_mono:
         return "back-off"
     return "interval" if now.mono < zone.may_write_at(settings.upload_interval_s) else None
@@ -154,14 +157,14 @@ class WriteDispatcher:
         Nothing is planned or written for those that still await evaluation.
         """
         lease, now = context.lease, context.now
-        inputs = self._queue_changed_zones(evaluated, context)
+        inputs, awaited = self._queue_changed_zones(evaluated, context)
+        actions: list[Action] = [ExpediteZone(zone) for zone in awaited]
         yield
         drafts: list[ZoneDraft] = []
         for zone, balancers in self.queue.take():
             drafts.append((yield from self.planner.draft(zone, balancers, inputs)))
         drafts, others = self.queue.select_for_guard(drafts)
         kept = yield from apply_guard(drafts, others, self._zones.by_name, inputs)
-        actions: list[Action] = []
         planned: list[tuple[ZoneState, ZonePlan, list[Change]]] = []
         for draft in drafts:
             zone, plan = draft.zone, (yield from self.planner.finish(draft, kept))
@@ -184,8 +187,8 @@ class WriteDispatcher:
 
     def _queue_changed_zones(
         self, evaluated: Iterable[str], context: PassContext
-    ) -> PlanningInputs:
-        """Queue the zones that must be planned again, and return the inputs for their plans."""
+    ) -> tuple[PlanningInputs, list[str]]:
+        """Queue the zones to plan again; return their plans' inputs, and the zones to expedite."""
         lease, gate, now = context.lease, context.gate, context.now
         store, active = self._store, self.active_configuration
         awaited = active.due
@@ -210,12 +213,19 @@ class WriteDispatcher:
             gate.blocks_writes,
             lease is not None and (lease.token, lease.is_valid_at(now.boot)),
         )
-        self.queue.add_changed(evaluated, inputs, basis)
-        return inputs
+        return inputs, self.queue.add_changed(evaluated, inputs, basis)
 
     def _adopt_plan(self, zone: ZoneState, plan: ZonePlan, context: PassContext) -> list[Change]:
         """Make ``plan`` the zone's current plan, and return the changes that may be sent now."""
         self.queue.record_plan(zone, plan)
+        failovers = {
+            change.key.name
+            for change in plan.changes
+            if change.key not in plan.repairs
+            and self.queue.has_failed(change.key.name, change.withdrawn)
+        }
+        if plan.changes:
+            zone.quarantine.set_pending(plan.changes, failovers, context.now)
         zone.blocked = _find_block(zone, context) if plan.changes else None
         changes = self._select_sendable(zone, plan, context) if zone.blocked is None else []
         self._history.record_plan(zone, plan, context.settings, context.now)
@@ -229,10 +239,13 @@ class WriteDispatcher:
     def _select_sendable(
         self, zone: ZoneState, plan: ZonePlan, context: PassContext
     ) -> list[Change]:
-        """Return the changes to send now, without quarantined ones or rate-limited repairs."""
+        """Return the changes to send now, without those that back off or rate-limited repairs."""
+        if not plan.changes:
+            return self._zones.pacing.admit_changes(zone.name, (), (), context.now.mono)
         now, is_enough = context.now, partial(_leaves_enough, zone, context.balancers)
-        changes = zone.quarantine.select(plan.changes, now, is_enough)
-        if plan.changes and not changes and zone.quarantine.is_backing_off(now):
+        batch_max = context.settings.provider_of(zone.name).capabilities.batch_max
+        changes = zone.quarantine.select(now, is_enough, batch_max)
+        if not changes and zone.write_errors:
             zone.blocked = "back-off"
         repairs: set[str] = set()
         if plan.repairs:
@@ -246,7 +259,7 @@ class WriteDispatcher:
             # again without them.
             skipped = {key.name for key in plan.repairs}
             skipped -= {c.key.name for c in plan.changes if c.key not in plan.repairs}
-            admitted = zone.quarantine.select(plan.changes, now, is_enough, skipped)
+            admitted = zone.quarantine.select(now, is_enough, batch_max, skipped)
             admitted = [change for change in admitted if change.key not in plan.repairs]
             zone.blocked = None if admitted else "rate-limit"
         return admitted

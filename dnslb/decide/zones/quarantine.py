@@ -1,43 +1,107 @@
-"""Isolates the changes that a provider refuses, so that the zone's other changes continue."""
+"""Chooses a zone's next write: failovers first, and changes that have failed apart from the others.
+
+A *unit* is the smallest change that can be written alone, normally one RRset's. Each pending unit
+is in a *lane*, given by whether it belongs to a failover and by its `_Stage`. A write takes units
+from the first lane that has any due, so a failure never holds up a change that had no part in it
+(`safety.md` 3.17, 3.18). Two kinds of back-off apply:
+
+- A unit waits before it repeats an attempt that has failed.
+- A lane waits after each failed write, until any write succeeds. The calls to a failing provider
+  therefore do not grow with the number of names. Only the lanes that each change passes once are
+  exempt.
+
+A provider that refuses a batch does not say which change is at fault, so the batch is halved until
+a unit is refused alone. Within a unit, `reduce_changes` does the same for addresses.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set as AbstractSet
+from dataclasses import dataclass, field, replace
+from enum import IntEnum
 from sys import maxsize
 from typing import NamedTuple
 
 from dnslb.api.text import plural
-from dnslb.decide.zones.failure_backoff import REFUSED_S_MAX, FailureStreak, add_failure, backoff_s
+from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backoff_s
 from dnslb.decide.zones.partial_changes import IsEnough, reduce_changes
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import Change, Failure, RRsetKey
 
-WITHDRAWAL_PROMPT_RETRIES = 2
-"""How often a refused withdrawal is retried within seconds, before the usual back-off applies."""
+_PROMPT_RETRIES = 2
+"""How often a failed attempt is repeated within seconds, before the usual back-off applies."""
+_SEARCH_STEPS = 5
+"""The number of refused writes in a row after which a search pauses, and its pause doubles."""
+OVERDUE_S = 30.0
+"""After this wait, other changes join the failovers, so that flapping cannot starve them."""
 _Units = Mapping[RRsetKey, Sequence[Change]]
 _Attempt = frozenset[str]
-"""The addresses that one write withdraws and adds."""
+"""The addresses that a write withdraws and adds in one unit, and "ttl" if it changes the TTL."""
 
 
-class _RefusedRRset(NamedTuple):
-    streak: FailureStreak
-    not_before_mono: float
-    attempts: Counter[_Attempt]
-    """How often each form of the change was refused when it was sent alone."""
+class _Stage(IntEnum):
+    """How likely the next attempt of a unit is to fail."""
+
+    NEW = 0
+    DOUBTED = 1
+    """Another attempt of the unit has failed, but this one is untried."""
+    SEARCH = 2
+    """It was part of a refused write, and may be the cause."""
+    PROMPT = 3
+    """It has failed, possibly by chance."""
+    RETRY = 4
+    BLOCKED = 5
+    """The readiness check expects it to fail. It is still tried, alone: the check may be stale."""
 
 
-def _attempt(changes: Iterable[Change]) -> _Attempt:
-    return frozenset(one for change in changes for one in (*change.withdrawn, *change.added))
+class _Lane(NamedTuple):
+    is_routine: bool
+    stage: _Stage
+    blockers: frozenset[Blocker] = frozenset()
+
+    @property
+    def backs_off(self) -> bool:
+        return self.stage >= (_Stage.SEARCH if self.is_routine else _Stage.RETRY)
 
 
-def _withdraws(changes: Iterable[Change]) -> bool:
-    return any(change.withdrawn for change in changes)
+class _Pause(NamedTuple):
+    failures: int = 0
+    until_mono: float = float("-inf")
 
 
-def _group_into_write_units(changes: Iterable[Change]) -> dict[RRsetKey, list[Change]]:
+@dataclass(slots=True)
+class _Suspect:
+    """A unit that was part of a failed write."""
+
+    attempts: dict[_Attempt, int] = field(default_factory=dict)
+    """How often each attempt has failed; 0 if it was only part of a larger refusal."""
+    refusals: Counter[str] = field(default_factory=Counter)
+    """For each address that is still to be added, the number of refused writes that had it."""
+    is_refused: bool = False
+    """Whether any failure points to the content of the write, and not to an outage."""
+    has_prompt_retries: bool = True
+    batch_max: int = maxsize
+    """The most units in its next write."""
+    failed_mono: float = float("-inf")
+    not_before_mono: float = float("-inf")
+    streak: FailureStreak | None = None
+    """Its failures since it is known to be their cause; None until then."""
+
+    def narrow(self, pending: AbstractSet[str]) -> None:
+        """Forget the addresses that no longer need a change."""
+        parts = {one & pending: 0 for one in self.attempts if one & pending}
+        self.attempts = parts | {one: n for one, n in self.attempts.items() if one <= pending}
+        self.refusals = Counter({a: n for a, n in self.refusals.items() if a in pending})
+
+
+def _attempt(changes: Sequence[Change]) -> _Attempt:
+    ttl = ["ttl" for c in changes if c.before and c.after and c.before.ttl != c.after.ttl]
+    return frozenset(ttl).union(*(change.withdrawn + change.added for change in changes))
+
+
+def _group_into_write_units(changes: Collection[Change]) -> dict[RRsetKey, list[Change]]:
     """Group changes into the smallest units that can be written separately, normally RRsets.
 
     If an RRset is deleted, both RRsets of its name form one unit (with type ""), since the name may
@@ -52,39 +116,15 @@ def _group_into_write_units(changes: Iterable[Change]) -> dict[RRsetKey, list[Ch
 
 
 class RefusalQuarantine:
-    """Isolates the RRsets that a provider refuses in one zone, so that other changes continue.
-
-    A provider that refuses a plan does not say which change is at fault, so plans are halved until
-    a single RRset is refused. That one is retried alone, in parts (`reduce_changes`), and with
-    back-off.
-
-    After a refusal, withdrawals go first and alone, and their search never backs off. A withdrawal
-    therefore waits only once it has been refused by itself.
-
-    For other changes, A and AAAA records are first sent separately. The halving starts at once if
-    the provider has accepted a write to this zone since the last search. Otherwise the cause is
-    probably zone-wide, such as a wrong password, and these changes back off first.
-
-    RRsets that failed the readiness check need no search. They are still tried, since the check may
-    be out of date, but alone and after all others. A refusal makes those with the same blocker
-    wait, too, and no others.
-    """
+    """The pending changes of one zone, and what is known about their failures."""
 
     def __init__(self) -> None:
-        # Whether A and AAAA changes are sent separately.
-        self._is_split = False
-        self._has_accepted = False
-        # The maximum number of RRsets per write while batches are being halved to find a refused
-        # RRset; None at other times.
-        self._batch_size_max: int | None = None
-        self._back_off_until_mono = float("-inf")
-        self._withdrawal_batch_max: dict[RRsetKey, int] = {}
-        """For each withdrawal that was part of a refused write, the size of its next batch."""
-        self._address_refusals = Counter[str]()
-        """For each address that is still to be added, the number of refused writes that had it."""
-        self._reduced: set[RRsetKey] = set()
-        """The RRsets of whose change only a part was last selected."""
-        self._refused: dict[RRsetKey, _RefusedRRset] = {}
+        self.failovers: AbstractSet[str] = frozenset()
+        """The names whose pending change withdraws a failed or drained address."""
+        self._units: _Units = {}
+        self._pending_since_mono: dict[RRsetKey, float] = {}
+        self._suspects: dict[RRsetKey, _Suspect] = {}
+        self._pauses: dict[_Lane, _Pause] = {}
         self._blockers: Mapping[RRsetKey, Blocker] = {}
         self._disproved_blockers: set[Blocker] = set()
         """The problems that the readiness check reported, but that a successful write has shown not
@@ -92,13 +132,24 @@ class RefusalQuarantine:
 
         The RRsets with such a problem are written normally.
         """
-        self._blocked_until_mono: dict[Blocker, float] = {}
+
+    def set_pending(self, changes: Sequence[Change], failovers: AbstractSet[str], now: Now) -> None:
+        """Replace the pending changes, and forget the failures of those that are no longer due."""
+        self._units, self.failovers = _group_into_write_units(changes), failovers
+        since = self._pending_since_mono
+        self._pending_since_mono = {unit: since.get(unit, now.mono) for unit in self._units}
+        self._suspects = {u: one for u, one in self._suspects.items() if u in self._units}
+        for unit, suspect in self._suspects.items():
+            suspect.narrow(_attempt(self._units[unit]))
+
+    def clear(self) -> None:
+        """Forget all pending changes and failures."""
+        self._units, self._pending_since_mono, self._suspects, self._pauses = {}, {}, {}, {}
 
     def note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
         """Use a new result of the readiness check, which finds the RRsets that cannot be written.
 
-        If an RRset that failed the previous check passes now, all refused RRsets are retried
-        without further back-off.
+        If an RRset that failed the previous check passes now, all back-off ends.
         """
         if not self._blockers.keys() <= blockers.keys():
             self.retry()
@@ -106,223 +157,197 @@ class RefusalQuarantine:
         if self._disproved_blockers:
             self._disproved_blockers.intersection_update(blockers.values())
 
-    def is_refusal(self, changes: Collection[Change], failure: Failure) -> bool:
-        """Return whether a failed write was refused, and so does not count against the whole zone.
-
-        Some refusals look like other failures. For example, Knot does not sign its refusal, so the
-        write's outcome is reported as unknown. Such a failure counts as a refusal if a problem that
-        the readiness check found explains it.
-        """
-        is_unclear = failure.kind in ("unknown", "temporary")
-        return failure.kind == "refused" or (is_unclear and bool(self._blockers_of(changes)))
-
-    def _blockers_of(self, changes: Iterable[Change]) -> set[Blocker]:
+    def _blockers_of(self, changes: Iterable[Change]) -> frozenset[Blocker]:
         found = (self._blockers.get(change.key) for change in changes)
-        return {one for one in found if one is not None and one not in self._disproved_blockers}
-
-    def select(
-        self,
-        changes: Sequence[Change],
-        now: Now,
-        is_enough: IsEnough,
-        skipped: Collection[str] = (),
-    ) -> list[Change]:
-        """Return the changes to send now: those not quarantined, or else a single retry.
-
-        Changes at the ``skipped`` names are not chosen, but keep their back-off.
-        """
-        whole = _group_into_write_units(changes)
-        self.retain_only(whole)
-        units = self._reduce_suspects(whole, is_enough)
-        units = {unit: some for unit, some in units.items() if unit.name not in skipped}
-        blocked = {u for u in units if self._blockers_of(units[u])} if self._blockers else set()
-        chosen = self._urgent_withdrawals(units, blocked, now)
-        if not chosen and not self.is_backing_off(now):
-            chosen = self._next_batch(units, blocked) or self._next_retry(units, blocked, now)
-        self._reduced -= set(chosen)
-        self._reduced |= {unit for unit in chosen if units[unit] != whole[unit]}
-        return [change for unit in chosen for change in units[unit]]
-
-    def _reduce_suspects(self, whole: _Units, is_enough: IsEnough) -> _Units:
-        """Reduce each change that was part of a refused write to the part to try next."""
-        if self._address_refusals:
-            pending = {one for some in whole.values() for change in some for one in change.added}
-            self._address_refusals = Counter({a: self._address_refusals[a] for a in pending})
-        units = dict(whole)
-        for unit in self._refused.keys() | self._withdrawal_batch_max.keys():
-            units[unit] = reduce_changes(whole[unit], self._address_refusals, is_enough)
-        return units
-
-    def _urgent_withdrawals(
-        self, units: _Units, blocked: Collection[RRsetKey], now: Now
-    ) -> list[RRsetKey]:
-        """Return the withdrawals to send ahead of all other changes, if a write was refused.
-
-        Those that no refusal has cast doubt on go first, and are not mixed with the others.
-        """
-        if not (self._refused or self._withdrawal_batch_max or self._is_searching):
-            return []
-        ranks = {
-            unit: (unit in self._refused, -self._withdrawal_batch_max.get(unit, maxsize))
-            for unit, some in units.items()
-            if unit not in blocked and self._is_urgent(unit, some, now)
-        }
-        best = min(ranks.values(), default=(False, 0))
-        # Sort by type, so that halving separates A from AAAA records first.
-        return sorted((u for u in ranks if ranks[u] == best), key=lambda u: u[::-1])[: -best[1]]
-
-    def _is_urgent(self, unit: RRsetKey, changes: Sequence[Change], now: Now) -> bool:
-        """Return whether ``changes`` are a withdrawal that is new, or due for a prompt retry."""
-        if not _withdraws(changes):
-            return False
-        refused = self._refused.get(unit)
-        if refused is None or not (times := refused.attempts[_attempt(changes)]):
-            return True
-        return times <= WITHDRAWAL_PROMPT_RETRIES and refused.not_before_mono <= now.mono
-
-    @property
-    def _is_searching(self) -> bool:
-        return self._is_split or self._batch_size_max is not None
-
-    def _next_batch(self, units: _Units, blocked: Collection[RRsetKey]) -> list[RRsetKey]:
-        """Return the RRsets that are not quarantined, or as many as the search allows."""
-        eligible = sorted(
-            unit for unit in units if unit not in blocked and unit not in self._refused
-        )
-        if self._is_split:
-            rtype = min((unit.rtype for unit in eligible), default="")
-            eligible = [unit for unit in eligible if unit.rtype == rtype]
-        if len(eligible) < 2:
-            self._batch_size_max = None
-        return eligible[: self._batch_size_max]
-
-    def _next_retry(self, units: _Units, blocked: set[RRsetKey], now: Now) -> list[RRsetKey]:
-        """Return the quarantined RRset that has waited longest, if one is due."""
-        due = [u for u, refused in self._refused.items() if refused.not_before_mono <= now.mono]
-        due = [unit for unit in due if unit in units]
-        due += blocked - self._refused.keys()
-        if waiting := {one for one, until in self._blocked_until_mono.items() if now.mono < until}:
-            due = [unit for unit in due if waiting.isdisjoint(self._blockers_of(units[unit]))]
-        return sorted(due, key=self._last_tried)[:1]
-
-    def back_off(self, until_mono: float) -> None:
-        """Send nothing but withdrawals until ``until_mono``."""
-        self._back_off_until_mono = until_mono
-
-    def is_backing_off(self, now: Now) -> bool:
-        return now.mono < self._back_off_until_mono
-
-    def _last_tried(self, unit: RRsetKey) -> tuple[float, RRsetKey]:
-        refused = self._refused.get(unit)
-        return float("-inf") if refused is None else refused.streak.last_wall, unit
-
-    def record_refusal(self, changes: Collection[Change], failure: Failure, now: Now) -> bool:
-        """Record a write that the provider refused, and return whether the zone may be written
-        again at once.
-
-        That is allowed if the RRset that caused the refusal is now identified, or if smaller
-        batches are still being tried to identify it.
-        """
-        units = _group_into_write_units(changes)
-        self._address_refusals.update({one for change in changes for one in change.added})
-        withdrawals = [unit for unit, some in units.items() if _withdraws(some)]
-        self._withdrawal_batch_max |= dict.fromkeys(withdrawals, (len(units) + 1) // 2)
-        if len(units) != 1:
-            if withdrawals:
-                return True
-            if not self._is_split and len({unit.rtype for unit in units}) > 1:
-                self._is_split, self._batch_size_max = True, None
-                return True
-            may_continue = self._has_accepted or self._batch_size_max is not None
-            self._has_accepted, self._batch_size_max = False, len(units) // 2
-            return may_continue
-        if not withdrawals:
-            self._batch_size_max = None
-        self._quarantine(*units.popitem(), failure, now)
-        return True
-
-    def _quarantine(
-        self, unit: RRsetKey, changes: Sequence[Change], failure: Failure, now: Now
-    ) -> None:
-        """Make an RRset wait, because the provider refused a write of that RRset alone."""
-        before = self._refused.get(unit)
-        streak = add_failure(before.streak if before else None, failure, now)
-        attempts = before.attempts if before else Counter()
-        attempts[_attempt(changes)] += 1
-        wait_s, is_prompt = backoff_s(streak.failures, failure), False
-        if _withdraws(changes) and not self._blockers_of(changes):
-            times = attempts[_attempt(changes)]
-            wait_s = backoff_s(times, failure, WITHDRAWAL_PROMPT_RETRIES)
-            is_prompt = times <= WITHDRAWAL_PROMPT_RETRIES
-        self._refused[unit] = _RefusedRRset(streak, now.mono + wait_s, attempts)
-        self._blocked_until_mono |= dict.fromkeys(self._blockers_of(changes), now.mono + wait_s)
-        if failure.refused_s_max is not None and not is_prompt:
-            # A retry of any one refused RRset shows whether the common cause is fixed. Give them
-            # all the same retry time, so that they take turns.
-            next_mono = now.mono + min(wait_s, REFUSED_S_MAX / len(self._refused))
-            for one, refused in self._refused.items():
-                self._refused[one] = refused._replace(not_before_mono=next_mono)
+        return frozenset(filter(None, found)) - self._disproved_blockers
 
     def is_blocked(self, changes: Iterable[Change]) -> bool:
         """Return whether the readiness check expects one of these real changes to fail."""
         return bool(self._blockers_of(change for change in changes if not change.renews))
 
-    def record_success(self, changes: Collection[Change]) -> None:
-        """Record a successful write.
+    # ------------------------------------------------------------------------- the next write
 
-        If the write completed a change that the provider had refused before, the other refused
-        RRsets are retried at once. If it was only a part, the rest of that change is.
+    def select(
+        self, now: Now, is_enough: IsEnough, batch_max: int, skipped: Collection[str] = ()
+    ) -> list[Change]:
+        """Return the changes to send now, most urgent first, leaving out the ``skipped`` names.
+
+        ``batch_max`` is the provider's; overdue changes add a tenth of it to a failover.
         """
-        self._has_accepted, self._back_off_until_mono = True, float("-inf")
+        lanes: dict[_Lane, dict[RRsetKey, Sequence[Change]]] = {}
+        for unit, whole in self._units.items():
+            suspect, part = self._suspects.get(unit), whole
+            if suspect is not None and suspect.is_refused:
+                part = reduce_changes(whole, suspect.refusals, is_enough)
+            lane = self._lane_of(unit, part)
+            is_repeat = suspect is not None and suspect.attempts.get(_attempt(part))
+            due_mono = suspect.not_before_mono if suspect and is_repeat else now.mono
+            due_mono = max(due_mono, self._pauses.get(lane, _Pause()).until_mono)
+            if due_mono <= now.mono and unit.name not in skipped:
+                lanes.setdefault(lane, {})[unit] = part
+        if not lanes:
+            return []
+        lane = min(lanes, key=lambda one: (one.is_routine, one.stage))
+        batch = self._next_batch(lane, lanes[lane])
+        if not lane.is_routine and (new := lanes.get(_Lane(True, _Stage.NEW))):
+            # Take the last ones, which a routine write in flight is least likely to be writing.
+            since = self._pending_since_mono
+            overdue = [one for unit, one in new.items() if now.mono - since[unit] >= OVERDUE_S]
+            batch += overdue[-max(1, batch_max // 10) :]
+        return [change for changes in batch for change in changes]
+
+    def _lane_of(self, unit: RRsetKey, changes: Sequence[Change]) -> _Lane:
+        is_routine, suspect = unit.name not in self.failovers, self._suspects.get(unit)
+        if self._blockers and (blockers := self._blockers_of(changes)):
+            return _Lane(is_routine, _Stage.BLOCKED, blockers)
+        if suspect is None:
+            return _Lane(is_routine, _Stage.NEW)
+        attempt = _attempt(changes)
+        if times := suspect.attempts.get(attempt):
+            is_prompt = suspect.has_prompt_retries and times <= _PROMPT_RETRIES
+            return _Lane(is_routine, _Stage.PROMPT if is_prompt else _Stage.RETRY)
+        is_untried = attempt not in suspect.attempts and attempt.isdisjoint(suspect.refusals)
+        return _Lane(is_routine, _Stage.DOUBTED if is_untried else _Stage.SEARCH)
+
+    def _next_batch(self, lane: _Lane, units: _Units) -> list[Sequence[Change]]:
+        """Return the first units of a lane, as many as may be written together."""
+
+        def batch_max(unit: RRsetKey) -> int:
+            if lane.stage is _Stage.BLOCKED:
+                return 1
+            return self._suspects[unit].batch_max if lane.stage >= _Stage.SEARCH else maxsize
+
+        def order(unit: RRsetKey) -> tuple[object, ...]:
+            failed_mono = self._suspects.get(unit, _Suspect()).failed_mono if lane.stage else 0.0
+            # Halving first separates new RRsets from existing ones, and AAAA from A records.
+            alike = (units[unit][0].before is None, unit.rtype, unit.name)
+            if lane.stage >= _Stage.RETRY:
+                return failed_mono, alike
+            if lane.stage >= _Stage.SEARCH:
+                return -batch_max(unit), -failed_mono, alike
+            only_adds = not any(change.withdrawn for change in units[unit])
+            return (only_adds, self._pending_since_mono[unit], unit) if lane.is_routine else unit
+
+        ordered = sorted(units, key=order)
+        size = batch_max(ordered[0])
+        return [units[unit] for unit in ordered if batch_max(unit) == size][:size]
+
+    # ------------------------------------------------------------------------------- results
+
+    def record_failure(self, changes: Collection[Change], failure: Failure, now: Now) -> bool:
+        """Record a failed write of ``changes``, and return whether the whole zone may be failing.
+
+        Some refusals look like other failures. For example, Knot does not sign its refusal, so the
+        outcome is unknown. Such a failure counts as a refusal if the readiness check explains it.
+        """
+        units = _group_into_write_units(changes)
+        is_explained = failure.kind in ("unknown", "temporary") and self._blockers_of(changes)
+        is_refused = failure.kind == "refused" or failure.is_isolated or bool(is_explained)
+        is_search = is_refused and len(units) > 1 and not failure.is_isolated
+        lanes = {unit: self._lane_of(unit, part) for unit, part in units.items()}
+        failures = max(self._pause(lane, failure, now) for lane in set(lanes.values()))
+        for unit, part in units.items():
+            lane, suspect = lanes[unit], self._suspects.setdefault(unit, _Suspect())
+            suspect.failed_mono = now.mono
+            suspect.is_refused |= is_refused
+            if is_refused:
+                suspect.refusals.update(one for change in part for one in change.added)
+            # A lasting error of any kind may also be caused by a single unit.
+            if (is_refused or lane.stage is _Stage.RETRY) and not failure.is_isolated:
+                suspect.batch_max = (len(units) + 1) // 2
+            if is_search:
+                suspect.attempts.setdefault(_attempt(part), 0)
+                continue
+            if is_refused or (suspect.streak and len(units) == 1):
+                suspect.streak = add_failure(suspect.streak, failure, now)
+            attempt = _attempt(part)
+            times = suspect.attempts[attempt] = suspect.attempts.get(attempt, 0) + 1
+            is_urgent = not (lane.is_routine or lane.blockers)
+            suspect.has_prompt_retries = is_urgent or failure.kind != "refused"
+            wait_s = backoff_s(times, failure, _PROMPT_RETRIES if is_urgent else 0)
+            # A first conflict only means that someone else changed the zone first.
+            is_outdated = times == 1 and failure.kind in ("conflict", "unmarked")
+            suspect.not_before_mono = now.mono + (0.0 if is_outdated else wait_s)
+        return failures >= _SEARCH_STEPS if is_search else not self.is_explained
+
+    def _pause(self, lane: _Lane, failure: Failure, now: Now) -> int:
+        """Make a lane back off, unless it does already; return its number of failed writes."""
+        pause = self._pauses.get(lane, _Pause())
+        if not lane.backs_off or now.mono < pause.until_mono:
+            return pause.failures
+        failures = pause.failures + 1
+        steps = failures // _SEARCH_STEPS if lane.stage is _Stage.SEARCH else failures
+        # The units of a lane take turns, so only a shared blocker justifies a refusal's long wait.
+        wait_s = backoff_s(steps, failure if lane.blockers else replace(failure, kind="temporary"))
+        wait_s = min(wait_s, failure.refused_s_max or wait_s) if steps else 0.0
+        self._pauses[lane] = _Pause(failures, now.mono + wait_s)
+        return failures
+
+    def record_success(self, changes: Collection[Change]) -> None:
+        """Record a successful write, which shows that the zone does not fail as a whole.
+
+        If the same attempt had been refused before, the other refused ones are retried at once.
+        """
         if self._blockers:
             # A test write does not modify the RRset, so its success does not disprove a problem
             # that the readiness check found.
             self._disproved_blockers |= self._blockers_of(c for c in changes if not c.renews)
-        units = _group_into_write_units(changes)
-        for unit in units:
-            self._withdrawal_batch_max.pop(unit, None)
-            if (refused := self._refused.get(unit)) is not None:
-                self._refused[unit] = _RefusedRRset(refused.streak, float("-inf"), Counter())
-        if completed := self._refused.keys() & (units.keys() - self._reduced):
-            self._refused = {u: one for u, one in self._refused.items() if u not in completed}
-            self._is_split &= bool(self._refused)
-            self._address_refusals.clear()
+        self._pauses = {lane: pause for lane, pause in self._pauses.items() if lane.blockers}
+        self._suspects = {unit: one for unit, one in self._suspects.items() if one.is_refused}
+        is_fixed = False
+        for unit, part in _group_into_write_units(changes).items():
+            self._pending_since_mono.pop(unit, None)
+            if (suspect := self._suspects.get(unit)) is not None:
+                is_fixed |= bool(suspect.attempts.pop(_attempt(part), 0))
+                suspect.narrow(frozenset().union(*suspect.attempts) - _attempt(part))
+                if not suspect.attempts:
+                    del self._suspects[unit]
+        if is_fixed:
             self.retry()
 
-    def retain_only(self, units: Collection[RRsetKey]) -> None:
-        """Forget all refusals except those of ``units``, the RRsets that still need a change."""
-        if not units:
-            self._is_split, self._blocked_until_mono = False, {}
-            self._back_off_until_mono = float("-inf")
-            self._address_refusals.clear()
-        for known in (self._refused, self._withdrawal_batch_max):
-            for unit in known.keys() - set(units):
-                del known[unit]
-        self._reduced.intersection_update(units)
-
     def retry(self) -> None:
-        """End all back-off, because the cause of the refusals may be gone."""
-        self._blocked_until_mono.clear()
-        self._back_off_until_mono = float("-inf")
-        for unit, refused in self._refused.items():
-            self._refused[unit] = refused._replace(not_before_mono=float("-inf"))
+        """End all back-off, because the cause of the failures may be gone."""
+        self._pauses.clear()
+        for suspect in self._suspects.values():
+            suspect.not_before_mono = float("-inf")
 
     def next_due(self, mono: float) -> float:
-        """Return when the next quarantined RRset may be retried; infinity if none is waiting."""
-        due = [refused.not_before_mono for refused in self._refused.values()]
-        due += (*self._blocked_until_mono.values(), self._back_off_until_mono)
+        """Return when the next back-off ends; infinity if there is none."""
+        due = [suspect.not_before_mono for suspect in self._suspects.values()]
+        due += (pause.until_mono for pause in self._pauses.values())
         return min((at for at in due if at > mono), default=float("inf"))
+
+    # ------------------------------------------------------------------------ for the status
+
+    @property
+    def _streaks(self) -> dict[RRsetKey, FailureStreak]:
+        return {unit: one.streak for unit, one in self._suspects.items() if one.streak}
+
+    @property
+    def is_explained(self) -> bool:
+        """Whether every failed unit is known to be the cause of its own failure."""
+        return all(suspect.streak for suspect in self._suspects.values())
 
     @property
     def names(self) -> tuple[str, ...]:
-        return tuple(sorted({unit.name for unit in self._refused}))
+        """The names that the provider refuses."""
+        return tuple(sorted({unit.name for unit in self._streaks}))
+
+    @property
+    def refused_addresses(self) -> dict[str, frozenset[str]]:
+        """For each of `names`, the addresses whose withdrawal or addition was refused."""
+        found: dict[str, frozenset[str]] = {}
+        for unit in self._streaks:
+            failed = (one for one, times in self._suspects[unit].attempts.items() if times)
+            found[unit.name] = found.get(unit.name, frozenset()).union(*failed)
+        return found
 
     @property
     def explaining_blocker(self) -> Blocker | None:
         """The first refused RRset's blocker if the readiness check found one for each, or None."""
-        if not self._refused or not self._refused.keys() <= self._blockers.keys():
-            return None
-        return self._blockers[min(self._refused)]
+        refused = self._streaks.keys()
+        is_explained = refused and refused <= self._blockers.keys()
+        return self._blockers[min(refused)] if is_explained else None
 
     @property
     def oldest_failure(self) -> FailureStreak | None:
@@ -330,10 +355,9 @@ class RefusalQuarantine:
 
         Its error text starts with the refused DNS name and the number of other refused names.
         """
-        if not self._refused:
+        if not (streaks := self._streaks):
             return None
-        unit = min(self._refused, key=lambda unit: (self._refused[unit].streak.since_wall, unit))
-        streak = self._refused[unit].streak
+        unit = min(streaks, key=lambda unit: (streaks[unit].since_wall, unit))
         more = len(self.names) - 1
         others = f" and {plural(more, 'other name')}" if more else ""
-        return replace(streak, error=f"{unit.name}{others}: {streak.error}")
+        return replace(streaks[unit], error=f"{unit.name}{others}: {streaks[unit].error}")

@@ -405,6 +405,7 @@ class ZoneRegistry:
         for name in missed:
             if (other := self.by_name.get(name)) is not None:
                 other.not_before_mono = float("-inf")
+                other.quarantine.retry()
                 self.changed.add(name)
             if (lookup := self._lookups.get(name)) is not None:
                 lookup.not_before_mono = float("-inf")
@@ -490,6 +491,7 @@ class ZoneRegistry:
         if not zone.needs_marker_claim(token, mono):
             return []
         zone.claiming = token
+        self.changed.add(zone.name)
         # The ownership marker may not have room for all names. List the names that are no longer
         # configured first, because the configuration cannot supply them if the state is lost.
         names = sorted(self.names_in(zone.name), key=lambda n: (n in self._settings.by_name, n))

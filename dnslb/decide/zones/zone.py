@@ -62,7 +62,8 @@ class ZoneState:
     """The last known records of one zone, and the state of its reads, writes and marker.
 
     A zone starts out ``stale``. Under each lease its ownership marker is claimed, it is read, and
-    then it may be written. A failed read or write makes it stale again, and starts a back-off.
+    then it may be written. A failed read or write makes it stale again. The whole zone backs off
+    after a failed claim or read, but only the affected changes after a failed write.
 
     Reads and writes fail separately: a zone that can be read may still refuse writes. Only a
     successful write, or having nothing left to write, clears ``write_errors``.
@@ -184,6 +185,7 @@ class ZoneState:
         self.read_after_mono = read_after_mono
         self.reading_is_void = self.reading
         self.not_before_mono = float("-inf")
+        self.quarantine.retry()
         self.fence = self.claiming = self.marker_errors = None
 
     def on_lease_lost(self) -> None:
@@ -195,7 +197,7 @@ class ZoneState:
         self.lagging, self.unasked, self.answered, self.silent = (), (), (), False
         self.not_serving = ()
         self.overdue_servers = frozenset()
-        self.quarantine.retain_only(())
+        self.quarantine.clear()
         self._note_blockers({})
 
     def mark_possibly_changed(self) -> None:
@@ -373,35 +375,26 @@ class ZoneState:
         self.read_errors = add_failure(self.read_errors, failure, now)
         self._back_off(self.read_errors, failure, now)
 
-    def record_write_failure(self, failure: Failure, now: Now) -> None:
-        """Record a failed write, and schedule the zone to be read again after a back-off.
+    def record_write_failure(self, plan: Plan, failure: Failure, now: Now) -> None:
+        """Record a failed write: its changes back off, and the zone is read again.
 
-        The first conflict has no back-off, because it only means that someone else changed the zone
-        first. If the write failed because the ownership marker is no longer ours, the marker is
-        claimed again before the read, provided that fencing allows it.
+        The zone itself backs off only if that read fails too, or if the provider asks for a wait.
+        If the ownership marker is no longer ours, it is claimed again before the read, provided
+        that fencing allows it.
         """
         self.stale = True
         if failure.kind == "unmarked":
             self.fence = None
-        self.write_errors = add_failure(self.write_errors, failure, now)
-        if failure.kind not in ("conflict", "unmarked") or self.write_errors.failures > 1:
-            self._back_off(self.write_errors, failure, now)
-
-    def record_refusal(self, plan: Plan, failure: Failure, now: Now) -> None:
-        """Record a write that the provider refused.
-
-        If a single RRset is or may be the cause, only that RRset is held back. Otherwise all
-        changes except withdrawals back off, which can also happen before the faulty RRset of a
-        larger plan has been identified.
-        """
-        self.stale = True
-        if not self.quarantine.record_refusal(plan.changes, failure, now):
+        if self.quarantine.record_failure(plan.changes, failure, now):
             self.write_errors = add_failure(self.write_errors, failure, now)
-            self.quarantine.back_off(now.mono + backoff_s(self.write_errors.failures, failure))
+        elif self.quarantine.is_explained:
+            self.write_errors = None
+        if failure.kind in ("temporary", "unknown") and not failure.is_isolated:
+            self.not_before_mono = max(self.not_before_mono, now.mono + backoff_s(1, failure))
 
     def clear_write_failures(self) -> None:
         """Clear write failures, because the zone is already in its desired state."""
-        self.quarantine.retain_only(())
+        self.quarantine.clear()
         if not self.outstanding:
             self.write_errors = None
 

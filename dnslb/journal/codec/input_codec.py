@@ -126,6 +126,7 @@ class _StoredWriteResult(msgspec.Struct, omit_defaults=True):
     failure: Failure | None = None
     proxied: list[str] = []
     attributes: list[tuple[RRsetKey, RecordAttributes]] = []
+    exceptions: tuple[tuple[Failure, tuple[RRsetKey, ...]], ...] = ()
 
 
 class _StoredPropagation(msgspec.Struct, omit_defaults=True):
@@ -189,7 +190,23 @@ def _grouped(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[R
 
 def _plain(failure: Failure) -> Failure:
     """Return a failure without the fields of a subclass, which are not journaled."""
-    return Failure(*(getattr(failure, one.name) for one in fields(Failure)))
+    return Failure(**{one.name: getattr(failure, one.name) for one in fields(Failure)})
+
+
+def _encode_write(outcome: WriteOutcome) -> _StoredWriteResult:
+    plan, result = outcome.plan, outcome.result
+    receipt = result if isinstance(result, WriteReceipt) else WriteReceipt()
+    return _StoredWriteResult(
+        plan.zone,
+        plan.id,
+        outcome.took_s,
+        _rows(receipt.rrsets),
+        receipt.notices,
+        _plain(result) if isinstance(result, Failure) else None,
+        sorted(receipt.proxied),
+        list(receipt.attributes.items()),
+        tuple((_plain(failure), keys) for failure, keys in outcome.exceptions),
+    )
 
 
 def _encode_event(event: Event) -> tuple[str, object]:
@@ -214,20 +231,8 @@ def _encode_event(event: Event) -> tuple[str, object]:
                 needs_test_write=reading.needs_test_write,
                 attributes=list(reading.attributes.items()),
             )
-        case WriteEnded(WriteOutcome(plan, Failure() as failure, took_s)):
-            return "written", _StoredWriteResult(
-                plan.zone, plan.id, took_s, failure=_plain(failure)
-            )
-        case WriteEnded(WriteOutcome(plan, WriteReceipt() as receipt, took_s)):
-            return "written", _StoredWriteResult(
-                plan.zone,
-                plan.id,
-                took_s,
-                _rows(receipt.rrsets),
-                receipt.notices,
-                proxied=sorted(receipt.proxied),
-                attributes=list(receipt.attributes.items()),
-            )
+        case WriteEnded(outcome):
+            return "written", _encode_write(outcome)
         case PublicationChecked(sighting):
             seen = [
                 _StoredPropagation(
@@ -289,7 +294,7 @@ def _decode_event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneResul
             attributes=dict(written.attributes),
         )
         plan = find_plan(written.zone, written.plan)
-        return WriteEnded(WriteOutcome(plan, result, written.took_s))
+        return WriteEnded(WriteOutcome(plan, result, written.took_s, written.exceptions))
     if name == "sighted":
         sighted = msgspec.json.decode(raw, type=_StoredPropagationCheck)
         seen = tuple(

@@ -5,11 +5,11 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Literal, NamedTuple
 
-from dnslb.errors import InvalidValue, PlanRefused
+from dnslb.errors import InvalidValue, OutcomeUnknown, PlanRefused, ProviderError
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.dns.rate_limit import CallLimits
@@ -181,6 +181,8 @@ class Plan:
     """
     made_boot: float = field(default=math.inf, compare=False, repr=False)
     """When the plan was made, on the boot clock; infinite if unknown."""
+    is_failover: bool = field(default=False, compare=False, repr=False)
+    """Whether the plan withdraws a failed or drained address, and so goes before other work."""
 
     @cached_property
     def id(self) -> str:
@@ -191,6 +193,16 @@ class Plan:
             shown = (change.key, before and before.values, after and (after.ttl, after.values))
             digest.update(fingerprint(shown).encode())
         return digest.hexdigest()
+
+    @property
+    def keys(self) -> frozenset[RRsetKey]:
+        return frozenset(change.key for change in self.changes)
+
+    def part(self, keys: Collection[RRsetKey]) -> Plan:
+        """Return the plan with only the changes of ``keys``. It keeps the whole plan's id."""
+        part = replace(self, changes=tuple(one for one in self.changes if one.key in keys))
+        vars(part)["id"] = self.id
+        return part
 
     def check(self, owned: Collection[str]) -> None:
         """Validate the plan just before it is sent, or raise `PlanRefused`.
@@ -261,6 +273,17 @@ class WriteReceipt:
     """The attributes of the written RRsets' records, including those that the write removed."""
 
 
+class PartlyWritten(OutcomeUnknown):
+    """A write that consists of several calls has left out some of its RRsets."""
+
+    def __init__(self, unwritten: Mapping[RRsetKey, ProviderError | None]) -> None:
+        super().__init__(next(filter(None, unwritten.values()), "a failover went first"))
+        self.unwritten = unwritten
+        """For each of those RRsets, the error of its own call; None if it was not sent."""
+        self.receipt: WriteReceipt | None = None
+        """The receipt for the other RRsets, if there are any."""
+
+
 @dataclass(frozen=True, slots=True)
 class Rollback:
     """The rollback of a change that the provider accepted but the name servers reject."""
@@ -287,8 +310,8 @@ class Failure:
     kind: FailureKind
     """The class of failure.
 
-    ``gated``: not sent, because the lease may have been lost. ``unmarked``: the zone's ownership
-    marker must be rewritten first.
+    ``gated``: not sent, for example because the lease may have been lost. ``unmarked``: the zone's
+    ownership marker must be rewritten first.
     """
     sentence: str
     retry_after_s: float | None = None
@@ -301,6 +324,8 @@ class Failure:
     """The longest delay before a rejected request is retried; see `Capabilities.refused_s_max`."""
     silent_server: str = ""
     """Host and port of the DNS server, if the cause is that it does not respond."""
+    is_isolated: bool = field(default=False, kw_only=True)
+    """Whether the call that failed wrote a single RRset, so that the failure concerns no other."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -312,9 +337,22 @@ class AdvisedFailure(Failure):
 
 @dataclass(frozen=True, slots=True)
 class WriteOutcome:
+    """What became of a plan's changes."""
+
     plan: Plan
     result: WriteReceipt | Failure
+    """The result of all changes but the ``exceptions``; a receipt if any change was written."""
     took_s: float = 0.0
+    exceptions: tuple[tuple[Failure, tuple[RRsetKey, ...]], ...] = ()
+    """The RRsets that were not sent or failed differently, grouped by their failure."""
+
+    def parts(self) -> list[WriteOutcome]:
+        """Split the outcome into one for each result, beginning with ``result``."""
+        if not self.exceptions:
+            return [self]
+        rest = self.plan.keys.difference(*(keys for _, keys in self.exceptions))
+        groups = ((self.result, rest), *self.exceptions)
+        return [WriteOutcome(self.plan.part(set(keys)), one, self.took_s) for one, keys in groups]
 
 
 @dataclass(frozen=True, slots=True)
@@ -488,6 +526,11 @@ class Capabilities:
     """Whether other instances can write to the same zones."""
     batch_max: int = 1000
     """The maximum number of changes in one write."""
+    zones_at_once: int | None = 64
+    """The number of zones that can be read or written at once without queueing inside the provider.
+
+    None if the provider needs all waiting work, to order and combine it itself.
+    """
     ttl_min: int = 1
     """The lowest TTL that the provider accepts, in seconds."""
     calls_per_s: float | None = None

@@ -8,7 +8,7 @@ request gets no response, the outcome is unknown for all its zones.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from copy import copy
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
@@ -41,6 +41,7 @@ from dnslb.providers.autodns.responses import (
 from dnslb.providers.autodns.zone import metadata_of, patch_body
 from dnslb.providers.autodns.zone_api import AutoDnsService, AutoDnsSession
 from dnslb.providers.autodns.zone_cache import ZoneCache
+from dnslb.providers.common.call_order import CURRENT_TURN, Turn
 from dnslb.providers.common.generic_provider import (
     PendingEdits,
     PlanWrite,
@@ -152,10 +153,23 @@ class QueuedZoneWrite:
     called: trio.Event = field(default_factory=trio.Event)
     """Set once ``result`` is available."""
     result: PreparedWrite | ProviderError | None = None
+    turn: Turn = field(default_factory=CURRENT_TURN.get)
 
     def resolve(self, result: PreparedWrite | ProviderError) -> None:
         self.result = result
         self.called.set()
+
+
+class _SharedTurn(Turn):
+    """The scheduler's own turn, which counts as a failover while one is waiting for it."""
+
+    def __init__(self, waiting: Collection[QueuedZoneWrite]) -> None:
+        super().__init__()
+        self._waiting = waiting
+
+    @property
+    def is_failover(self) -> bool:
+        return any(member.turn.is_failover for member in self._waiting)
 
 
 class BulkWriteScheduler:
@@ -223,6 +237,7 @@ class BulkWriteScheduler:
     async def run(self) -> None:
         """Form batches from the waiting writes until cancelled."""
         self._is_running = True
+        CURRENT_TURN.set(_SharedTurn(self._waiting))
         try:
             while True:
                 while not self._waiting:
@@ -280,9 +295,11 @@ class BulkWriteScheduler:
         """
         began_mono, is_fresh = mono_s(), False
         while self._waiting:
-            unread = [member for member in self._waiting if member.compared is None]
+            unread = [member for member in self._failovers_first() if member.compared is None]
             ready = len(self._waiting) - len(unread)
             is_due = ready >= self._size or mono_s() - began_mono > self._gather_s
+            if any(member.turn.is_failover for member in self._waiting):
+                is_due |= not (unread and unread[0].turn.is_failover)
             if is_fresh and ready and (is_due or not unread):
                 return True
             member = unread[0] if unread else next(iter(self._waiting))
@@ -297,15 +314,18 @@ class BulkWriteScheduler:
                 self._resolve(member, NoOpWrite(member.write))
         return False
 
+    def _failovers_first(self) -> list[QueuedZoneWrite]:
+        return sorted(self._waiting, key=lambda member: not member.turn.is_failover)
+
     def _select_zones(self) -> list[QueuedZoneWrite]:
-        """Select the longest-waiting zones that fit into one request.
+        """Select the first waiting zones that fit into one request.
 
         A zone protected by DomainSafe is sent alone: it requires a PIN and would fail the whole
         request.
         """
         chosen: list[QueuedZoneWrite] = []
         changes = 0
-        for member in self._waiting:
+        for member in self._failovers_first():
             if member.compared is None:
                 continue
             view, edits = member.compared

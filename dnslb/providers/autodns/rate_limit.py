@@ -11,6 +11,7 @@ import trio
 
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.net.clock import mono_s
+from dnslb.providers.common.call_order import CURRENT_TURN
 
 CALLS_PER_S = 2.5
 LIMITS = CallLimits((RateLimit(30, 10.0),))
@@ -31,6 +32,7 @@ class RequestPriority(Enum):
     """The priority of a request, as seconds added to its arrival time; lower values go first."""
 
     FINISH = -7200.0  # Requests that finish a started change, or read it back.
+    FAILOVER = -5400.0  # Any other request that a failover waits for.
     UNREAD = -3600.0  # The first read after acquiring a zone's marker; writes wait for it.
     CHANGE = 0.0  # The first request of a new DNS change.
     ROUTINE = 10.0  # Periodic reads, zone searches and the password check.
@@ -71,9 +73,18 @@ class Permit:
 class _Ticket:
     """A request waiting for a permit, ordered by its priority-adjusted arrival time."""
 
-    def __init__(self, order: tuple[float, int]) -> None:
-        self.order = order
+    def __init__(self, priority: RequestPriority, number: int) -> None:
+        self._priority, self._number = priority, number
+        self._arrived_mono, self._turn = mono_s(), CURRENT_TURN.get()
         self.woken = trio.Event()
+
+    @property
+    def order(self) -> tuple[float, int]:
+        """The sort key. A change while the request waits applies from the next permit."""
+        offset_s = self._priority.value
+        if self._turn.is_failover:
+            offset_s = min(offset_s, RequestPriority.FAILOVER.value)
+        return self._arrived_mono + offset_s, self._number
 
     def __lt__(self, other: _Ticket) -> bool:
         return self.order < other.order
@@ -105,7 +116,7 @@ class AutoDnsRateLimiter:
         """Wait for a permit and return it. A cancelled wait consumes no token."""
         await trio.lowlevel.checkpoint()
         self._ensure_started()
-        ticket = _Ticket((mono_s() + urgency.value, next(self._numbers)))
+        ticket = _Ticket(urgency, next(self._numbers))
         heapq.heappush(self._waiting, ticket)
         self._wake_next()
         try:

@@ -43,6 +43,7 @@ from dnslb.ports import Fence, ZoneChangeListener
 from dnslb.providers.bind.cnames import find_cname_conflicts
 from dnslb.providers.bind.connections import (
     UPDATE_S_MAX,
+    UPDATES_MAX,
     Connect,
     ConnectionCheckout,
     DnsServerClient,
@@ -136,6 +137,7 @@ class Rfc2136Provider:
             marked=ownership,
             shared=True,
             batch_max=BATCH_MAX,
+            zones_at_once=UPDATES_MAX,
             write_s_max=0.0 if ownership else UPDATE_S_MAX,
             verifiable=True,
             pause_s=0.05,

@@ -17,6 +17,7 @@ import trio
 from dnslb.errors import ProviderTemporary
 from dnslb.model.dns.rate_limit import RateLimit
 from dnslb.net.clock import mono_s
+from dnslb.providers.common.call_order import CURRENT_TURN
 
 WAIT_S_MAX = 2.0
 """The longest time that a call waits for the rate limit.
@@ -25,6 +26,8 @@ After a longer wait, the data of a write would be out of date.
 """
 _ROUTINE_SHARE = 0.8
 """The fraction of the rate limit that is open to calls outside `urgent_calls`."""
+_URGENT_SHARE = 0.9
+"""The fraction that is open to `urgent_calls`. The rest is kept for failovers."""
 _is_urgent: ContextVar[bool] = ContextVar("is_urgent", default=False)
 
 
@@ -38,6 +41,13 @@ def urgent_calls() -> Iterator[None]:
         _is_urgent.reset(before)
 
 
+def _open_share() -> float:
+    """Return the fraction of a rate limit that the current task may use."""
+    if CURRENT_TURN.get().is_failover:
+        return 1.0
+    return _URGENT_SHARE if _is_urgent.get() else _ROUTINE_SHARE
+
+
 class CallBudget:
     """A sliding-window rate limiter for the service named ``who``."""
 
@@ -47,33 +57,37 @@ class CallBudget:
         # When the most recent calls began, oldest first.
         self._began_mono: deque[float] = deque(maxlen=limit.calls)
         self._closed_until_mono = -math.inf
-        # Urgent and routine calls queue separately, so that a failover overtakes waiting reads.
-        self._queues = {True: trio.Lock(), False: trio.Lock()}
+        # Each share has its own queue, so that a call overtakes those with a smaller share.
+        self._queues = {share: trio.Lock() for share in (_ROUTINE_SHARE, _URGENT_SHARE, 1.0)}
 
     async def spend(self) -> None:
         """Wait until one more call is allowed, and count that call.
 
         Raises `ProviderTemporary` instead of waiting for longer than `WAIT_S_MAX`.
         """
-        is_urgent = _is_urgent.get()
-        async with self._queues[is_urgent]:
-            while (wait_s := self._ready_mono(is_urgent) - mono_s()) > 0:
-                if wait_s > WAIT_S_MAX:
-                    raise ProviderTemporary(
-                        f"the API rate limit of {self._who} has been reached, so dnslb cannot read "
-                        "or update DNS there for now; it retries as soon as the limit allows",
-                        wait_s,
-                    )
-                await trio.sleep(wait_s)
-            self._began_mono.append(mono_s())
+        turn = CURRENT_TURN.get()
+        while True:
+            await turn.give_way()
+            async with self._queues[_open_share()]:
+                while not turn.must_give_way:
+                    if (wait_s := self._ready_mono(_open_share()) - mono_s()) <= 0:
+                        self._began_mono.append(mono_s())
+                        return
+                    if wait_s > WAIT_S_MAX:
+                        raise ProviderTemporary(
+                            f"the API rate limit of {self._who} has been reached, so dnslb cannot "
+                            "read or update DNS there for now; it retries as soon as the limit "
+                            "allows",
+                            wait_s,
+                        )
+                    await trio.sleep(wait_s)
 
     def close_for(self, seconds: float) -> None:
         """Allow no call for ``seconds``, because the service has throttled a request."""
         self._closed_until_mono = max(self._closed_until_mono, mono_s() + seconds)
 
-    def _ready_mono(self, is_urgent: bool) -> float:
-        calls = self._limit.calls
-        allowed = calls if is_urgent else max(1, int(calls * _ROUTINE_SHARE))
+    def _ready_mono(self, share: float) -> float:
+        allowed = math.ceil(self._limit.calls * share)
         if len(self._began_mono) < allowed:
             return self._closed_until_mono
         return max(self._closed_until_mono, self._began_mono[-allowed] + self._limit.window_s)

@@ -27,6 +27,7 @@ from dnslb.errors import (
 from dnslb.model.dns.readiness import Blocker, blocker_of
 from dnslb.model.dns.records import (
     Capabilities,
+    PartlyWritten,
     Plan,
     RecordAttributes,
     RRsetKey,
@@ -38,6 +39,7 @@ from dnslb.model.names import longest_zone
 from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import PreparedWrite
 from dnslb.providers.common import marker
+from dnslb.providers.common.call_order import CURRENT_TURN, NO_TURN
 from dnslb.providers.common.cname import cname_names, with_cname_blockers
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents, ZoneSnapshot, names_to_read
 from dnslb.providers.common.suspend_guard import check_not_suspended
@@ -78,7 +80,11 @@ class ServiceSession(Protocol):
         """
 
     async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
-        """Apply all ``edits`` atomically and without delay, leaving other records untouched."""
+        """Apply all ``edits`` without delay, leaving other records untouched.
+
+        A service that needs several calls raises `PartlyWritten` if it leaves out some edits, as it
+        does once `CURRENT_TURN` is displaced.
+        """
 
     async def aclose(self) -> None:
         """Release the session's resources. Safe to call more than once."""
@@ -175,12 +181,17 @@ class AsyncCache(Generic[T_co]):
                 # retrying at once.
                 raise ProviderTemporary(self._failure)
             began_mono, self._failure = mono_s(), None
+            # A failover may be waiting for the lock, so the load must not give way to it.
+            turn = CURRENT_TURN.set(
+                CURRENT_TURN.get() if CURRENT_TURN.get().is_failover else NO_TURN
+            )
             try:
                 value = await (load or self._load)()
             except ProviderError as error:
                 self._failure = str(error)
                 raise
             finally:
+                CURRENT_TURN.reset(turn)
                 self._ended += 1
             self._loaded = value, began_mono
             return value
@@ -242,16 +253,20 @@ class PlanWrite:
         self.purpose = plan.id
         self.token = token
         self.promised = WriteReceipt(tuple(rrset for rrset in after if rrset is not None))
-        self._changes = plan.changes
+        self._plan = plan
         self._keeps_ttls = keeps_ttls
         plan.check(self.names)
 
+    def part(self, keys: Collection[RRsetKey]) -> PlanWrite:
+        """Return the write of only the changes of ``keys``."""
+        return PlanWrite(self._plan.part(keys), self.token, keeps_ttls=self._keeps_ttls)
+
     def edits(self, view: ZoneSnapshot) -> Sequence[RRsetEdit]:
         self._check_marker(view)
-        return view.edits(self._changes)
+        return view.edits(self._plan.changes)
 
     def confirm(self, view: ZoneSnapshot) -> WriteReceipt:
-        receipt = view.confirm_changes(self._changes, keeps_ttls=self._keeps_ttls)
+        receipt = view.confirm_changes(self._plan.changes, keeps_ttls=self._keeps_ttls)
         self._check_marker(view)
         return receipt
 
@@ -412,8 +427,20 @@ class ZoneSession:
 
     async def apply_and_confirm(self, write: ZoneWrite, compared: PendingEdits) -> WriteReceipt:
         """Apply the edits immediately, then read the zone back to confirm them."""
+        if CURRENT_TURN.get().is_displaced:
+            raise PartlyWritten(dict.fromkeys(edit.key for edit in compared.edits))
+        try:
+            await self._session.change(write.zone, compared.view.contents, compared.edits)
+        except PartlyWritten as partial:
+            written = [edit for edit in compared.edits if edit.key not in partial.unwritten]
+            if written and isinstance(write, PlanWrite):
+                part = write.part({edit.key for edit in written})
+                partial.receipt = await self._confirm(part, compared._replace(edits=written))
+            raise
+        return await self._confirm(write, compared)
+
+    async def _confirm(self, write: ZoneWrite, compared: PendingEdits) -> WriteReceipt:
         zone = write.zone
-        await self._session.change(zone, compared.view.contents, compared.edits)
         if _removes_all(compared):
             self._held_records.discard(zone)
         try:

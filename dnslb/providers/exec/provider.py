@@ -20,10 +20,11 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.dns.records import Capabilities
+from dnslb.model.dns.records import Capabilities, PartlyWritten, RRsetKey
 from dnslb.model.dns.wildcards import find_wildcards, wildcards_above
 from dnslb.model.names import marker_name
 from dnslb.net.clock import Clock
+from dnslb.providers.common.call_order import CURRENT_TURN
 from dnslb.providers.common.generic_provider import AsyncCache, ServiceProvider
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents, ZoneSnapshot
 from dnslb.providers.exec.command import CALL_S_MAX, OUTPUT_BYTES_MAX, DnsCommand
@@ -33,7 +34,7 @@ BATCH_MAX = 10
 """The maximum number of changes per write. Each is one call, and all share the write timeout."""
 NAMES_PER_CALL_MAX = 500
 AT_ONCE_MAX = 8
-"""The maximum number of concurrent commands for routine reads, and again for writes."""
+"""The maximum number of concurrent commands."""
 _WITHOUT_TXT = 'if the server cannot store TXT records, set exec-ownership = "off"'
 
 
@@ -49,7 +50,9 @@ class ExecProvider(ServiceProvider):
         ownership: bool = True,
         clock: Clock | None = None,
     ) -> None:
-        capabilities = Capabilities(batch_max=BATCH_MAX, write_s_max=CALL_S_MAX)
+        capabilities = Capabilities(
+            batch_max=BATCH_MAX, zones_at_once=AT_ONCE_MAX, write_s_max=CALL_S_MAX
+        )
         service = ExecService(command, zones, ownership=ownership)
         super().__init__(service, owner_id, capabilities, ownership=ownership, clock=clock)
 
@@ -67,12 +70,10 @@ class ExecService:
             return zones
 
         self.zones = AsyncCache(configured)
-        self._session = partial(ExecSession, command, zones, ownership)
-        # Separate limits, so that a failover does not wait for the routine reads of other zones.
-        self._reading, self._writing = trio.Semaphore(AT_ONCE_MAX), trio.Semaphore(AT_ONCE_MAX)
+        self._session = partial(ExecSession, command, zones, ownership, trio.Semaphore(AT_ONCE_MAX))
 
     def session(self, purpose: str = "") -> ExecSession:
-        return self._session(self._writing if purpose else self._reading)
+        return self._session()
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +104,7 @@ class ExecSession:
         return ZoneContents([r for r in records if r.name in names], total, wildcards=wildcards)
 
     async def _get(self, zone: str, names: Sequence[str]) -> list[ServiceRecord]:
+        await CURRENT_TURN.get().give_way()
         async with self.slots:
             ended = await self.command.run(["get", zone, *names])
         if ended.code != 0:
@@ -123,25 +125,30 @@ class ExecSession:
 
     async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
         """Apply ``edits`` one by one. A name that the command rejects does not hold up others."""
-        failures: dict[str, ProviderError] = {}
+        unwritten: dict[RRsetKey, ProviderError | None] = {edit.key: None for edit in edits}
+        turn = CURRENT_TURN.get()
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
         for edit in sorted(edits, key=lambda edit: not edit.values):
             name, rtype = edit.key
-            if name in failures and not edit.values:
+            if not edit.values and any(unwritten[key] for key in unwritten if key.name == name):
                 continue
+            await turn.give_way()
+            if turn.is_displaced:
+                break
             async with self.slots:
                 ttl = edit.ttl if edit.values else 0
                 ended = await self.command.run(["set", zone, name, rtype, str(ttl), *edit.values])
             if ended.code == 0:
+                del unwritten[edit.key]
                 self.accepted.append((edit, self.command.quote(ended)))
             else:
                 call = f"set {zone} {name} {rtype}"
                 failure = self.command.failure(OutcomeUnknown, call, ended)
-                failures[name] = OutcomeUnknown(f"{failure}{_marker_advice(zone, edit)}")
+                unwritten[edit.key] = OutcomeUnknown(f"{failure}{_marker_advice(zone, edit)}")
             if ended.code is None:
                 break
-        if failures:
-            raise next(iter(failures.values()))
+        if unwritten:
+            raise PartlyWritten(unwritten)
 
     def check_applied(self, after: ZoneSnapshot) -> None:
         """Raise if a ``set`` that exited with 0 failed; otherwise another writer would be blamed.

@@ -21,8 +21,10 @@ from itertools import groupby
 import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
+from dnslb.model.dns.records import PartlyWritten
 from dnslb.model.names import marker_name
 from dnslb.net.watchable import Watchable
+from dnslb.providers.common.call_order import CURRENT_TURN
 from dnslb.providers.common.http_api import http_status_of, is_denied
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 from dnslb.providers.hosted.api import Batch, HostedApi
@@ -169,7 +171,10 @@ class HostedSession:
         edits_marker = any(edit.key.name == name for edit in edits)
         condition = () if edits_marker else text_records(contents, name)
         self._has_written = True
-        for done, some in enumerate(_batches(self._service.api, edits)):
+        batches = list(_batches(self._service.api, edits))
+        for done, some in enumerate(batches):
+            if CURRENT_TURN.get().is_displaced:
+                raise PartlyWritten({edit.key: None for rest in batches[done:] for edit in rest})
             try:
                 await self._service.zone(zone).send(Batch(zone, contents, some, condition))
             except ProviderError as error:

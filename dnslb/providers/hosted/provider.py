@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from typing import NamedTuple
 
 import trio
 
@@ -15,7 +16,7 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
-from dnslb.model.dns.records import Capabilities, WriteReceipt
+from dnslb.model.dns.records import Capabilities, PartlyWritten, WriteReceipt
 from dnslb.model.names import marker_name
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, PreparedWrite
@@ -35,12 +36,6 @@ from dnslb.providers.hosted.zone_choice import ZoneChooser
 
 log = logging.getLogger(__name__)
 
-WRITES_AT_ONCE = 4
-"""The most zones that are updated at once.
-
-The others wait before their lease check, so that a started write is never slowed down for long by
-the rate limit.
-"""
 PAUSE_S = 0.1
 """The shortest pause between two writes to one zone."""
 UNCONDITIONAL_WRITES = Kind.UNCONDITIONAL_WRITES
@@ -66,6 +61,8 @@ class HostedProvider(ServiceProvider):
     ) -> None:
         capabilities = Capabilities(
             batch_max=200,
+            # Few enough that the rate limit never slows down a started write for long.
+            zones_at_once=min(limit.calls, http_api.CONNECTIONS_MAX),
             ttl_min=ttl_min,
             calls_per_s=limit.calls / limit.window_s,
             write_s_max=http_api.WRITE_S_MAX,
@@ -76,14 +73,12 @@ class HostedProvider(ServiceProvider):
         self.hosted = HostedService(api)
         self.condition_probe = BatchConditionProbe(api)
         self._chooser = ZoneChooser(owner_id)
-        self._write_limiter = trio.CapacityLimiter(WRITES_AT_ONCE)
         super().__init__(self.hosted, owner_id, capabilities, clock=clock)
 
     async def prepare_write(self, write: ZoneWrite) -> PreparedWrite:
-        """Wait for a free write slot. `send_now` reads the zone later, after the lease check."""
-        prepared = _PreparedBatch(self, write, self._write_limiter)
-        await self._write_limiter.acquire_on_behalf_of(prepared)
-        return prepared
+        """Prepare nothing: `send_now` reads the zone later, after the lease check."""
+        await trio.lowlevel.checkpoint()
+        return _PreparedBatch(self, write)
 
     async def send_now(self, write: ZoneWrite) -> WriteReceipt:
         """Read, compare, write and read back. This runs inside the write gate's cancel scope."""
@@ -100,6 +95,8 @@ class HostedProvider(ServiceProvider):
                 compared = await work.compute_edits(write)
             check_not_suspended(began, self._clock.now())
             return await work.apply_and_confirm(write, compared)
+        except PartlyWritten:
+            raise  # The cached records are current, and save the next write some calls.
         except BaseException:
             reader.forget()
             raise
@@ -158,24 +155,15 @@ def _log_untested(zone: str, error: ProviderError) -> None:
     )
 
 
-class _PreparedBatch:
-    """Implements `dnslb.ports.PreparedWrite`; holds one of the `WRITES_AT_ONCE` slots
-    until closed.
-    """
+class _PreparedBatch(NamedTuple):
+    """Implements `dnslb.ports.PreparedWrite`."""
 
-    def __init__(
-        self, provider: HostedProvider, write: ZoneWrite, turns: trio.CapacityLimiter
-    ) -> None:
-        self._provider = provider
-        self._write = write
-        self._write_limiter: trio.CapacityLimiter | None = turns
+    provider: HostedProvider
+    write: ZoneWrite
 
     async def send(self) -> WriteReceipt:
         with urgent_calls():
-            return await self._provider.send_now(self._write)
+            return await self.provider.send_now(self.write)
 
     async def aclose(self) -> None:
-        turns, self._write_limiter = self._write_limiter, None
-        if turns is not None:
-            turns.release_on_behalf_of(self)
         await trio.lowlevel.checkpoint()

@@ -14,7 +14,6 @@ from dnslb.daemon.publish.zone_worker import (
     PREPARE_S_MAX,
     READ_S_MAX,
     SEND_S_MAX,
-    JobLimiters,
 )
 from dnslb.decide.events_and_actions import ReadZone, WriteEnded, ZoneRead
 from dnslb.errors import (
@@ -40,6 +39,8 @@ from dnslb.model.operator_commands import Pause
 from tests.daemon.publish.zone_worker_harness import OTHERS, Bench, bench
 from tests.daemon.sample_data import ZONE, change, lease, plan
 from tests.doubles.zone_provider import ScriptedProvider
+
+ONE_AT_ONCE = Capabilities(zones_at_once=1)
 
 
 async def test_read_request_yields_zone_read_event(autojump_clock: MockClock) -> None:
@@ -95,8 +96,8 @@ async def test_waiting_for_rate_limit_does_not_count_as_timeout(
 
 async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock: MockClock) -> None:
     """A reading of thousands of zones takes minutes, and so does a write to all of them."""
-    slow = ScriptedProvider(read_s=READ_S_MAX / 2, prepare_s=PREPARE_S_MAX / 2)
-    async with bench(slow, turns=JobLimiters(1)) as b:
+    slow = ScriptedProvider(ONE_AT_ONCE, read_s=READ_S_MAX / 2, prepare_s=PREPARE_S_MAX / 2)
+    async with bench(slow) as b:
         for worker in b.others:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(OTHERS * READ_S_MAX)
@@ -111,28 +112,25 @@ async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock:
 async def test_write_takes_priority_over_queued_reads(
     autojump_clock: MockClock,
 ) -> None:
-    async with bench(ScriptedProvider(read_s=5.0), turns=JobLimiters(1)) as b:
+    async with bench(ScriptedProvider(ONE_AT_ONCE, read_s=5.0)) as b:
         for worker in b.others:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
         b.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
         b.worker.apply_nowait(plan())
-        await trio.sleep(1)
-        assert b.provider.sent == [plan()]
-        assert [type(event) for event in b.told] == [WriteEnded]
         await trio.sleep(100)
-        assert [type(event) for event in b.told] == [WriteEnded, *[ZoneRead] * (OTHERS + 1)]
+        assert [type(event) for event in b.told] == [ZoneRead, WriteEnded, *[ZoneRead] * OTHERS]
 
 
-async def test_a_withdrawal_does_not_wait_for_additions(autojump_clock: MockClock) -> None:
+async def test_failover_does_not_wait_for_writes_in_other_zones(autojump_clock: MockClock) -> None:
     adding = change()
     leaving = replace(adding, before=replace(adding.after, values=("198.51.100.9",)))
-    async with bench(ScriptedProvider(send_s=5.0), turns=JobLimiters(1)) as b:
+    async with bench(ScriptedProvider(ONE_AT_ONCE, send_s=5.0)) as b:
         for worker in b.others:
             worker.apply_nowait(plan(adding))
         await trio.sleep(1)
-        b.worker.apply_nowait(plan(leaving))
+        b.worker.apply_nowait(replace(plan(leaving), is_failover=True))
         await trio.sleep(6)
         assert plan(leaving) in b.provider.sent
 
@@ -140,7 +138,7 @@ async def test_a_withdrawal_does_not_wait_for_additions(autojump_clock: MockCloc
 async def test_a_plan_that_waits_for_others_can_be_replaced_and_recalled(
     autojump_clock: MockClock,
 ) -> None:
-    async with bench(ScriptedProvider(send_s=5.0), turns=JobLimiters(1)) as b:
+    async with bench(ScriptedProvider(ONE_AT_ONCE, send_s=5.0)) as b:
         b.others[0].apply_nowait(plan())
         await trio.sleep(1)
         newer, newest = plan(change("a.example.org")), plan(change("b.example.org"))
@@ -495,20 +493,37 @@ async def test_name_that_changes_address_family_is_not_empty_between_batches(
         assert [part.changes for part in b.provider.sent] == [(first, added), (deleted,)]
 
 
-async def test_failure_after_first_batch_is_reported_as_partial_write(
-    autojump_clock: MockClock,
+def results_by_label(b: Bench) -> list[tuple[str, str]]:
+    """Return the parts of the only write: the first labels of its names, and its result."""
+    (event,) = b.told
+    assert isinstance(event, WriteEnded)
+    parts = event.outcome.parts()
+    assert {part.plan.id for part in parts} == {event.outcome.plan.id}
+    return [
+        ("".join(c.key.name[0] for c in part.plan.changes), getattr(part.result, "kind", "written"))
+        for part in parts
+    ]
+
+
+@pytest.mark.parametrize(
+    ("accepted", "expected"),
+    [
+        (0, [("ab", "refused"), ("cde", "gated")]),
+        (1, [("ab", "written"), ("cd", "refused"), ("e", "gated")]),
+    ],
+)
+async def test_failure_is_reported_only_for_the_batch_that_failed(
+    autojump_clock: MockClock, accepted: int, expected: list[tuple[str, str]]
 ) -> None:
-    async with bench(small_batches(send_errors=[None, ProviderRefusal("too much")])) as b:
+    errors = [*[None] * accepted, ProviderRefusal("too much")]
+    async with bench(small_batches(send_errors=errors)) as b:
         b.worker.apply_nowait(plan(*FIVE))
         await trio.sleep(1)
-        assert len(b.provider.sent) == 2
-        assert b.failure.kind == "refused"
-        assert b.failure.sentence == (
-            "the update was only partly written (batches completed: 1): too much"
-        )
+        assert len(b.provider.sent) == accepted + 1
+        assert results_by_label(b) == expected
 
 
-async def test_gate_closing_between_batches_yields_unknown_outcome(
+async def test_gate_closing_between_batches_reports_the_rest_as_not_sent(
     autojump_clock: MockClock,
 ) -> None:
     async with bench(small_batches()) as b:
@@ -516,7 +531,7 @@ async def test_gate_closing_between_batches_yields_unknown_outcome(
         b.worker.apply_nowait(plan(*FIVE))
         await trio.sleep(1)
         assert len(b.provider.sent) == 1
-        assert b.failure == changed(b.failure, kind="unknown")
+        assert results_by_label(b) == [("ab", "written"), ("cd", "gated"), ("e", "gated")]
 
 
 def refusing(*names: str) -> Callable[[Plan], Awaitable[Rollback | None]]:

@@ -243,7 +243,8 @@ def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     world.start()
     world.vote_all("up")
     world.wait(5)
-    assert world.asked <= 2
+    assert world.asked <= 16  # The search for an accepted name slows down as it fails.
+    assert "zone-error" in world.kinds()
     world.wait(1200)
     assert world.asked <= 95
     world.bad = ()
@@ -347,8 +348,7 @@ def test_withdrawal_does_not_wait_for_refused_additions_at_other_names() -> None
     others = [balancer(name, B, C) for name in NAMES[1:3]]
     world = refusing((C,), balancer(WWW, A, B), *others, w0=(A, B), w1=(B,), w2=(B,))
     world.wait(3)
-    assert world.asked == 1
-    assert world.status.zones["example.org"].blocked == "waiting to retry"
+    assert world.status.zones["example.org"].refused == tuple(NAMES[1:3])
     world.vote_all({A: "down"})
     assert world.dns(WWW) == (B,)
 

@@ -1,0 +1,141 @@
+"""Orders the work of all zones at one provider, so that a failover goes first (`safety.md` 3.17).
+
+Each zone's worker runs one job at a time, in its `Turn`. A `JobQueue` keeps so few jobs in progress
+that no backlog builds up inside the provider, where a failover could not overtake it. Providers
+consult `CURRENT_TURN` between the calls of a job.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from enum import IntEnum
+
+import trio
+
+from dnslb.net.clock import mono_s
+
+GIVE_WAY_S_MAX = 5.0
+"""The longest time for which one job pauses for failovers, and one failover pauses other jobs."""
+_LINGER_S = 0.1
+"""How long other jobs stay paused after a failover's job, because its next job usually follows."""
+
+
+class Rank(IntEnum):
+    """The kinds of jobs, in the order in which they start."""
+
+    FAILOVER = 0
+    """A write that withdraws a failed or drained address, or a job that such a write waits for."""
+    WRITE = 1
+    READ = 2
+    CLAIM = 3
+    SCAN = 4
+
+
+class JobQueue:
+    """Starts the jobs of one provider by rank.
+
+    Up to ``at_once`` failovers run at a time. Other jobs leave one of those slots free.
+    """
+
+    def __init__(self, at_once: float = math.inf) -> None:
+        self._at_once = at_once
+        self._waiting: dict[Rank, dict[Turn, trio.Event]] = {rank: {} for rank in Rank}
+        self._failovers: set[Turn] = set()
+        self._others: set[Turn] = set()
+        self.reserved_until_mono = -math.inf
+        """Until when other jobs pause for a failover."""
+        self.paused = trio.lowlevel.ParkingLot()
+
+    @asynccontextmanager
+    async def slot(self, turn: Turn) -> AsyncIterator[None]:
+        """Wait until ``turn`` may run a job, and hold its slot for the ``with`` block."""
+        started = self._waiting[turn.rank][turn] = trio.Event()
+        try:
+            self._start_waiting()
+            await started.wait()
+            turn.patient_until_mono = math.inf
+            await turn.give_way()
+            yield
+        finally:
+            self._waiting[turn.rank].pop(turn, None)
+            self._stop(turn)
+            self._start_waiting()
+
+    def is_waiting(self, turn: Turn) -> bool:
+        return turn in self._waiting[turn.rank]
+
+    def rerank(self, turn: Turn, rank: Rank) -> None:
+        """Change the rank of a turn, which may be idle, waiting or running."""
+        if rank == turn.rank:
+            return
+        started, was_running = self._waiting[turn.rank].pop(turn, None), self._stop(turn)
+        turn.rank = rank
+        if started is not None:
+            self._waiting[rank][turn] = started
+        elif was_running:
+            self._run(turn)
+        self._start_waiting()
+
+    def _start_waiting(self) -> None:
+        for rank, waiting in self._waiting.items():
+            running = self._failovers if rank is Rank.FAILOVER else self._others
+            most = self._at_once if rank is Rank.FAILOVER else max(1, self._at_once - 1)
+            while waiting and len(running) < most:
+                turn = next(iter(waiting))
+                waiting.pop(turn).set()
+                self._run(turn)
+
+    def _run(self, turn: Turn) -> None:
+        (self._failovers if turn.is_failover else self._others).add(turn)
+        if turn.is_failover:
+            self.reserved_until_mono = mono_s() + GIVE_WAY_S_MAX
+            self.paused.unpark_all()  # The failover itself may be among them.
+
+    def _stop(self, turn: Turn) -> bool:
+        """Free the turn's slot, and return whether it had one."""
+        was_running = turn in self._failovers or turn in self._others
+        if self._failovers == {turn}:
+            self.reserved_until_mono = mono_s() + _LINGER_S
+            self.paused.unpark_all()
+        self._failovers.discard(turn)
+        self._others.discard(turn)
+        return was_running
+
+
+class Turn:
+    """One zone's place in a `JobQueue`. Without a queue, it never waits for anything."""
+
+    def __init__(self, queue: JobQueue | None = None) -> None:
+        self._queue = queue
+        self.rank = Rank.READ
+        self.is_displaced = False
+        """Whether a failover in the same zone waits for this write, which must send no more."""
+        self.patient_until_mono = math.inf
+        """When the current job stops giving way; infinite until it first does."""
+
+    @property
+    def is_failover(self) -> bool:
+        return self.rank is Rank.FAILOVER
+
+    @property
+    def must_give_way(self) -> bool:
+        """Whether the next call has to wait for a failover in another zone."""
+        if self._queue is None or self.is_failover:
+            return False
+        return mono_s() < min(self._queue.reserved_until_mono, self.patient_until_mono)
+
+    async def give_way(self) -> None:
+        """Wait while `must_give_way`. The caller must hold nothing that a failover could need."""
+        await trio.lowlevel.checkpoint_if_cancelled()
+        while self._queue is not None and self.must_give_way:
+            self.patient_until_mono = min(self.patient_until_mono, mono_s() + GIVE_WAY_S_MAX)
+            with trio.move_on_at(min(self._queue.reserved_until_mono, self.patient_until_mono)):
+                await self._queue.paused.park()
+
+
+NO_TURN = Turn()
+CURRENT_TURN: ContextVar[Turn] = ContextVar("turn", default=NO_TURN)
+"""The turn of the zone worker on whose behalf the current task calls the provider."""
