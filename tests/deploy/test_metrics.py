@@ -16,7 +16,6 @@ import pytest
 import yaml
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.notify.hold_down import CRITICAL_S, WARNING_S
 from dnslbctl.cli import COMMANDS
 from tests.patience import PATIENCE_S
 from tests.system.harness import Stage
@@ -30,20 +29,34 @@ REFERENCE = ROOT / "docs/reference/metrics.md"
 # What Prometheus and the exposition format add by themselves.
 TARGET_LABELS = frozenset({"job", "instance"})
 SUFFIX_LABELS = {"_bucket": {"le"}, "_sum": set[str](), "_count": set[str]()}
-OTHERS = frozenset({"up"})
+_INCIDENT_LABELS = {"incident", "scope", "severity", "kind", "title", "subject", "cause"}
+OTHERS = {
+    "up": set[str](),
+    "ALERTS": {"alertname"},
+    "instance:dnslb_incident:reported": _INCIDENT_LABELS,
+    "job:dnslb_incident:open": _INCIDENT_LABELS,
+    "job:dnslb_leaderless:present": set[str](),
+}
+"""The labels of the series that Prometheus and the recording rules create."""
 # These exist only with their subject: a cluster, a lag, a failure, no server to query.
 CONDITIONAL = frozenset({"dnslb_term"})
 
 Query = tuple[str, str]
 _STRING = re.compile(r'"(?:[^"\\]|\\.)*"')
-_SELECTOR = re.compile(r"\b([a-z_][a-z0-9_]*)\b\s*(\{[^}]*\})?(?!\s*\()")
+_SELECTOR = re.compile(r"\b([a-z_][a-z0-9_:]*|ALERTS)\b\s*(\{[^}]*\})?(?!\s*\()")
 _GROUPING = re.compile(r"\b(?:by|on|without|ignoring)\s*\(([^)]*)\)")
+_LABEL_ARGUMENTS = re.compile(r',\s*"(\w+)"(, "[^"]*"){3}\)')  # of label_replace and label_join
 _WORDS = frozenset({"and", "or", "unless", "bool", "offset"})
 
 
-def rules() -> list[dict[str, Any]]:
+def all_rules() -> list[dict[str, Any]]:
     (group,) = yaml.safe_load(RULES.read_text())["groups"]
     return list(group["rules"])
+
+
+def rules() -> list[dict[str, Any]]:
+    """Return the alerting rules."""
+    return [rule for rule in all_rules() if "alert" in rule]
 
 
 def panels() -> list[dict[str, Any]]:
@@ -51,8 +64,8 @@ def panels() -> list[dict[str, Any]]:
 
 
 def queries() -> Iterator[Query]:
-    for rule in rules():
-        yield rule["alert"], rule["expr"]
+    for rule in all_rules():
+        yield rule.get("alert") or rule["record"], rule["expr"]
     for panel in panels():
         for target in panel["targets"]:
             yield panel["title"], target["expr"]
@@ -84,7 +97,8 @@ def used(expr: str) -> tuple[dict[str, set[str]], set[str]]:
     """Return an expression's metrics with their selector labels, and its grouping and matching
     labels.
     """
-    expr = re.sub(r',\s*"\w+", "\$1", "\w+", "[^"]*"\)', ")", expr)  # arguments of label_replace
+    created = {label for label, _ in _LABEL_ARGUMENTS.findall(expr)}
+    expr = _LABEL_ARGUMENTS.sub(")", expr)
     grouped = {one.strip() for found in _GROUPING.findall(expr) for one in found.split(",")}
     rest = re.sub(r"\[[^\]]*\]", "", _GROUPING.sub(" ", expr))
     metrics: dict[str, set[str]] = {}
@@ -94,13 +108,13 @@ def used(expr: str) -> tuple[dict[str, set[str]], set[str]]:
         bare = _STRING.sub("", braces.strip("{}"))
         labels = {part.strip(" =~!") for part in bare.split(",")} - {""}
         metrics.setdefault(name, set()).update(labels)
-    return metrics, grouped - {""}
+    return metrics, grouped - created - {""}
 
 
 def unknown(expr: str) -> set[str]:
     """Return the metrics and labels in an expression that do not exist."""
-    table, (metrics, grouped) = known(), used(expr)
-    wrong = metrics.keys() - table.keys() - OTHERS
+    table, (metrics, grouped) = known() | OTHERS, used(expr)
+    wrong = metrics.keys() - table.keys()
     have = set(TARGET_LABELS)
     for name, labels in metrics.items():
         own = table.get(name, set()) | TARGET_LABELS
@@ -138,7 +152,7 @@ def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
     finally:
         stage.close()
     told = {line.split()[2] for line in text.splitlines() if line.startswith("# TYPE ")}
-    named = {name for _, expr in queries() for name in used(expr)[0]} - OTHERS
+    named = {name for _, expr in queries() for name in used(expr)[0]} - OTHERS.keys()
     bare = {re.sub("_(bucket|sum|count)$", "", name) for name in named}
     assert bare - told <= CONDITIONAL
     assert len(bare) > 40
@@ -185,7 +199,7 @@ def promtool(*words: str) -> tuple[int, str]:
 
 def test_promtool_accepts_the_rules() -> None:
     code, text = promtool("check", "rules", "--lint=all", "--lint-fatal", str(RULES))
-    assert (code, f"SUCCESS: {len(rules())} rules found" in text) == (0, True), text
+    assert (code, f"SUCCESS: {len(all_rules())} rules found" in text) == (0, True), text
 
 
 def test_promtool_accepts_the_scrape_configurations_of_the_guides(tmp_path: Path) -> None:
@@ -200,7 +214,7 @@ def test_promtool_accepts_the_scrape_configurations_of_the_guides(tmp_path: Path
         static = sd.sub("static_configs: [{targets: [a]}]\n", block)
         (tmp_path / "prometheus.yml").write_text(static)
         code, said = promtool("check", "config", str(tmp_path / "prometheus.yml"))
-        assert (code, f"{len(rules())} rules found" in said) == (0, True), said
+        assert (code, f"{len(all_rules())} rules found" in said) == (0, True), said
 
 
 def test_alert_rules_pass_their_promtool_unit_tests(tmp_path: Path) -> None:
@@ -234,39 +248,3 @@ def test_every_rule_links_to_a_section_of_the_manual() -> None:
         page, _, anchor = link.partition("#")
         headings = re.findall(r"^#+ (.*)", (ROOT / page).read_text(), re.MULTILINE)
         assert not anchor or anchor in [one.lower().replace(" ", "-") for one in headings], link
-
-
-@pytest.mark.parametrize(
-    ("severity", "delay_s"), [("critical", CRITICAL_S), ("warning", WARNING_S)]
-)
-def test_every_notified_kind_fires_one_rule_as_fast_as_a_notification(
-    tmp_path: Path, severity: str, delay_s: float
-) -> None:
-    """Each kind gets a job of its own."""
-    kinds = [str(kind) for kind in Kind if severity in kind.entry.severities]
-    series = []
-    for kind in kinds:
-        job = f'job="{kind}", instance="one"'
-        series += [
-            f"dnslb_build_info{{{job}}}",
-            f"dnslb_lease_held{{{job}}}",
-            f'dnslb_alerts{{{job}, kind="{kind}", severity="{severity}", subject="www"}}',
-        ]
-        companion = {
-            "frozen": f'dnslb_frozen{{{job}, lb="www"}}',
-            "zone-error": f'dnslb_zone_failures{{{job}, zone="example.org"}}',
-            "not-published": f'dnslb_zone_server_lag_seconds{{{job}, zone="z", server="s"}}',
-            "failover-blocked": f'dnslb_failover_blocked{{{job}, explained="false"}}',
-        }
-        series += [companion[kind]] if kind in companion else []
-    firing = {
-        "expr": f'count by (job) (ALERTS{{alertstate="firing", severity="{severity}"}})',
-        "eval_time": f"{delay_s:.0f}s",
-        "exp_samples": [{"labels": f'{{job="{kind}"}}', "value": 1} for kind in kinds],
-    }
-    inputs = [{"series": one, "values": "1x10"} for one in series]
-    test = {"interval": "10s", "input_series": inputs, "promql_expr_test": [firing]}
-    document = {"rule_files": [str(RULES)], "evaluation_interval": "10s", "tests": [test]}
-    (tmp_path / "test.yml").write_text(yaml.safe_dump(document))
-    code, text = promtool("test", "rules", str(tmp_path / "test.yml"))
-    assert code == 0, text

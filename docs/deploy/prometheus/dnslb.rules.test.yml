@@ -95,18 +95,18 @@ tests:
       - {series: 'dnslb_leader{job="b", instance="b1"}', values: "0x140"}
       - {series: 'dnslb_gate_closed{job="b", instance="b1"}', values: "1x140"}
       - {series: 'dnslb_dry_run{job="b", instance="b1"}', values: "0x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="certificate", severity="critical"}', values: "2x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="released", severity="warning"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="held-withdrawal", severity="critical"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="held-first-contact", severity="warning"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="drift", severity="warning"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="gate-closed", severity="critical"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="all-down", severity="critical"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="no-quorum-of-agents", severity="critical"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="zone-error", severity="critical"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="unknown", severity="warning"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="agent-silent", severity="warning"}', values: "1x140"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="agent-suspect", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="certificate", kind="certificate", severity="critical"}', values: "2x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="released", kind="released", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="held-withdrawal", kind="held-withdrawal", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="held-first-contact", kind="held-first-contact", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="drift", kind="drift", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="gate-closed", kind="gate-closed", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="all-down", kind="all-down", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="no-quorum-of-agents", kind="no-quorum-of-agents", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="zone-error", kind="zone-error", severity="critical"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="unknown", kind="unknown", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="agent-silent", kind="agent-silent", severity="warning"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="agent-suspect", kind="agent-suspect", severity="warning"}', values: "1x140"}
       - {series: 'dnslb_loadbalancers{job="b", instance="b1", state="down"}', values: "1x140"}
       - {series: 'dnslb_loadbalancers{job="b", instance="b1", state="unknown"}', values: "1x140"}
       - {series: 'dnslb_lb_dead_endpoints{job="b", instance="b1", lb="www"}', values: "1x140"}
@@ -121,9 +121,9 @@ tests:
       - {series: 'dnslb_zone_down{job="b", instance="b1", zone="z"}', values: "1x140"}
       - {series: 'dnslb_zone_down{job="b", instance="b1", zone="y"}', values: "0x140"}
       - {series: 'dnslb_zone_last_read_timestamp_seconds{job="b", instance="b1", zone="z"}', values: "0x140"}
-      - {series: 'dnslb_zone_server_lag_seconds{job="b", instance="b1", zone="z", server="s"}', values: "130x140"}
+      - {series: 'dnslb_zone_server_lag_seconds{job="b", instance="b1", zone="z", server="s"}', values: "190x140"}
       - {series: 'dnslb_zone_unverified{job="b", instance="b1", zone="z"}', values: "1x140"}
-      - {series: 'dnslb_frozen{job="b", instance="b1", lb="www"}', values: "1x140"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="frozen", kind="frozen", severity="critical"}', values: "1x140"}
       - {series: 'dnslb_paused{job="b", instance="b1"}', values: "0x15 1x125"}
       - {series: 'dnslb_term{job="b", instance="b1"}', values: "1+1x140"}
       - {series: 'dnslb_loop_stalls_total{job="b", instance="b1"}', values: "0+3x140"}
@@ -198,6 +198,7 @@ tests:
       - {series: 'dnslb_loadbalancers{job="a", instance="a2", state="down"}', values: "40x30"}
       - {series: 'dnslb_attention_rows{job="a", instance="a1", kind="released", severity="warning"}', values: "1x10"}
       - {series: 'dnslb_alerts{job="a", instance="a2", kind="released", severity="warning"}', values: "1x10"}
+      - {series: 'dnslb_leader_known{job="a", instance="a1"}', values: "1x30"}
       - {series: 'dnslb_alerts{job="a", instance="a2", kind="all-down", severity="critical"}', values: "_x15 40x15"}
       - {series: 'etcdcontroller_agents_up{job="a", instance="a1"}', values: "3x30"}
       - {series: 'etcdcontroller_agents_up{job="a", instance="a2"}', values: "1x30"}
@@ -257,30 +258,25 @@ tests:
         eval_time: 10m
         exp_samples: []
 
-  - name: each root cause on the leader has one rule, and an isolated follower does not page
+  - name: each incident on the leader has one rule, and an isolated follower does not page
     interval: 1m
     input_series:
       - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x10"}
       - {series: 'dnslb_lease_held{job="a", instance="a1"}', values: "1x10"}
-      - {series: 'dnslb_alerts{job="a", instance="a1", kind="outage", severity="critical", subject="www"}', values: "1x10"}
+      - {series: 'dnslb_incident{job="a", instance="a1", id="outage", kind="outage", severity="critical", subject="www"}', values: "1x10"}
       - {series: 'dnslb_outages{job="a", instance="a1", severity="critical"}', values: "1x10"}
       - {series: 'dnslb_lb_dead_endpoints{job="a", instance="a1", lb="www"}', values: "2x10"}
       - {series: 'etcdcontroller_lb_healthy_endpoints{job="a", instance="a1", lb="www"}', values: "1x10"}
       - {series: 'etcdcontroller_lb_total_endpoints{job="a", instance="a1", lb="www"}', values: "3x10"}
       - {series: 'dnslb_lease_held{job="b", instance="b1"}', values: "1x10"}
-      - {series: 'dnslb_alerts{job="b", instance="b1", kind="server-silent", severity="critical"}', values: "1x10"}
-      - {series: 'dnslb_zone_down{job="b", instance="b1", zone="z"}', values: "1x10"}
-      - {series: 'dnslb_zone_failures{job="b", instance="b1", zone="z"}', values: "9x10"}
-      - {series: 'dnslb_failover_blocked{job="b", instance="b1", explained="true"}', values: "1x10"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="server-silent", kind="server-silent", severity="critical"}', values: "1x10"}
       - {series: 'dnslb_lease_held{job="c", instance="c1"}', values: "1x10"}
-      - {series: 'dnslb_alerts{job="c", instance="c1", kind="zone-error", severity="critical"}', values: "1x10"}
-      - {series: 'dnslb_zone_down{job="c", instance="c1", zone="z"}', values: "1x10"}
-      - {series: 'dnslb_zone_failures{job="c", instance="c1", zone="z"}', values: "1x10"}
+      - {series: 'dnslb_incident{job="c", instance="c1", id="zone-errors", kind="zone-errors", severity="critical"}', values: "1x10"}
       - {series: 'dnslb_lease_held{job="d", instance="d1"}', values: "1x10"}
       - {series: 'dnslb_lease_held{job="d", instance="d2"}', values: "0x10"}
-      - {series: 'dnslb_alerts{job="d", instance="d1", kind="failover-blocked", severity="critical"}', values: "1x10"}
-      - {series: 'dnslb_failover_blocked{job="d", instance="d1", explained="false"}', values: "1x10"}
-      - {series: 'dnslb_alerts{job="d", instance="d2", kind="outage", severity="critical"}', values: "1x10"}
+      - {series: 'dnslb_incident{job="d", instance="d1", id="failover-blocked", kind="failover-blocked", severity="critical"}', values: "1x10"}
+      - {series: 'dnslb_incident{job="d", instance="d2", id="x", scope="instance", kind="raft-no-leader", severity="critical"}', values: "1x10"}
+      - {series: 'dnslb_leader_known{job="d", instance="d1"}', values: "1x10"}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 9m

@@ -1,18 +1,51 @@
 # Prometheus alerting rules for dnslb. Use one job per installation (the instances that share an
-# owner ID).
+# owner ID), and the settings in docs/install/README.md.
 #
 # critical: DNS may be wrong, or failover does not work. warning: can wait for working hours.
 # The `runbook` annotation lists the next steps, and `manual` the page that explains the problem.
 #
-# `dnslb_alerts` has only root causes, so one incident is one page. Its rules wait as long as
-# dnslb's own notifications do: 10 s for a critical alert, and a minute for a warning.
+# dnslb groups its alerts into incidents, and delays them as it does its own notifications. Each
+# open incident fires one rule, without `for`. The other rules cover what dnslb does not report.
 #
-# Only the leader updates DNS, so alerts about DNS use its metrics:
-# `and on (job, instance) dnslb_lease_held == 1`. A problem that only a follower reports may be
-# caused by its own network, and is at most a warning.
+# A label that is set to "" is available to the annotations, but is not a label of the alert.
 groups:
   - name: dnslb
+    interval: 5s
     rules:
+      # The incidents that are reported now: the leader's, and those about an instance itself. For
+      # a leader of release 0.4.0, which exports no incidents, its alerts are used instead.
+      - record: instance:dnslb_incident:reported
+        expr: >-
+          group by (job, instance, incident, scope, severity, kind, title, subject, cause) (
+          label_replace(dnslb_incident{scope="instance"}
+          or dnslb_incident and on (job, instance) dnslb_lease_held == 1,
+          "incident", "$1", "id", "(.*)")
+          or label_join(dnslb_alerts{severity="critical"} and dnslb_alerts offset 10s
+          or dnslb_alerts and dnslb_alerts offset 1m, "incident", "/", "kind", "subject")
+          and on (job, instance) dnslb_lease_held == 1
+          unless on (job, instance) dnslb_incidents)
+
+      # One series per open incident, which keeps the labels that it first had. An incident does
+      # not resolve while the instance that could report it is missing, as during a restart or an
+      # election, unless the whole job has been gone for an hour.
+      - record: job:dnslb_incident:open
+        expr: >-
+          job:dnslb_incident:open and on (job, incident, severity) instance:dnslb_incident:reported
+          or on (job, incident, severity)
+          topk by (job, incident, severity) (1, instance:dnslb_incident:reported)
+          or on (job, incident) (job:dnslb_incident:open{scope!="instance"}
+          and on (job) present_over_time(dnslb_lease_held[1h])
+          unless on (job) dnslb_lease_held == 1)
+          or on (job, incident) (job:dnslb_incident:open{scope="instance"}
+          and on (job, instance) up{job=~".*dnslb.*"} == 0)
+
+      # Absent if a leader exists but is not scraped; see DnslbWriterNotScraped.
+      - record: job:dnslb_leaderless:present
+        expr: >-
+          max by (job) (dnslb_lease_held) == 0 and max by (job) (dnslb_lease_held offset 10s) == 0
+          and min by (job) (dnslb_dry_run) == 0
+          unless max by (job) (dnslb_leader_known) > max by (job) (dnslb_leader)
+
       - alert: DnslbGone
         expr: >-
           max by (job) (up{job=~".*dnslb.*", job!~".*agent.*"}) == 0
@@ -39,18 +72,24 @@ groups:
             member shows when it was last seen.
           manual: "docs/operations/troubleshooting.md#dnslb-is-not-running"
 
-      # Does not fire if a leader exists but is not scraped; see DnslbWriterNotScraped.
+      # An incident can stay open for two minutes after a leader returns. The last part covers a
+      # missing leader that no instance reports.
       - alert: DnslbNobodyMayWrite
         expr: >-
-          max by (job) (dnslb_lease_held) == 0 and min by (job) (dnslb_dry_run) == 0
-          and (max by (job) (dnslb_alerts{severity="critical"}) > 0
-          or max by (job) (max_over_time(dnslb_lease_held[1m])) == 0)
-          unless max by (job) (dnslb_leader_known) > max by (job) (dnslb_leader)
-        for: 10s
-        labels: {severity: critical}
+          topk by (job) (1, group by (job, cause) (
+          job:dnslb_incident:open{kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
+          and on (job) (present_over_time(job:dnslb_leaderless:present[150s])
+          or dnslb_incident{kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
+          and on (job, instance) dnslb_lease_held == 1)))
+          or on (job) (job:dnslb_leaderless:present
+          and max by (job) (max_over_time(dnslb_lease_held[1m])) == 0
+          unless on (job) job:dnslb_incident:open{scope="instance", severity="critical"})
+        labels: {severity: critical, cause: ""}
         annotations:
           summary: "{{ $labels.job }} has no leader that can update DNS"
-          description: DNS records are unchanged, and failed endpoints are not withdrawn.
+          description: >-
+            DNS records are unchanged, and failed endpoints are not
+            withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             Run `dnslbctl status` for the reason. With Raft, `dnslbctl members` lists the
             unreachable members; start them or fix the network. If they are permanently lost, see
@@ -84,101 +123,93 @@ groups:
 
       - alert: DnslbMayNotWriteYet
         expr: >-
-          max by (job, kind) (
-          dnslb_alerts{severity="critical", kind="gate-closed"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 10s
-        labels: {severity: critical}
+          group by (job, incident, cause, kind) (
+          job:dnslb_incident:open{severity="critical", kind="gate-closed"})
+        labels: {severity: critical, cause: ""}
         annotations:
           summary: "{{ $labels.job }} is waiting for agent reports before it updates DNS"
           description: >-
             After startup or a long stall, enough agents must report first. Until then, failed
-            endpoints are not withdrawn.
+            endpoints are not withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: Run `dnslbctl status` to see which agents have not reported, and check them.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbFailoverBlocked
         expr: >-
-          max by (job, kind, subject) (
-          dnslb_alerts{severity="critical", kind="failover-blocked"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-          and on (job) dnslb_failover_blocked{explained="false"} > 0
-        for: 10s
-        labels: {severity: critical}
+          group by (job, incident, cause, kind, subject) (
+          job:dnslb_incident:open{severity="critical", kind="failover-blocked"})
+        labels: {severity: critical, cause: ""}
         annotations:
-          summary: >-
-            {{ $labels.subject }} cannot fail over
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
-          description: A failed address is still in DNS, or the health of a whole name is unknown.
+          summary: "{{ $labels.subject }} cannot fail over ({{ $labels.job }})"
+          description: >-
+            A failed address is still in DNS, or the health of a whole name is
+            unknown.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: Run `dnslbctl status` to see the addresses, the obstacle and the next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
-      # Excludes the kinds that have their own rule below.
+      # This rule and the next select the kinds that have no rule of their own.
       - alert: DnslbNeedsSomebody
         expr: >-
-          max by (job, kind, title, subject) (
-          dnslb_alerts{severity="critical",
+          group by (job, incident, cause, instance, kind, title, subject) (
+          job:dnslb_incident:open{severity="critical",
           kind!~"outage|all-down|held-withdrawal|no-quorum-of-agents|server-silent|zone-.*",
-          kind!~"frozen|failover-blocked|gate-closed"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 10s
-        labels: {severity: critical}
+          kind!~"frozen|failover-blocked|gate-closed",
+          kind!~"raft-no-leader|kubernetes|lease-state|lease-stuck"})
+        labels: {severity: critical, cause: "", instance: ""}
         annotations:
-          summary: >-
-            {{ $labels.subject }}: {{ $labels.title }}
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
-          description: "The leader reports {{ $value }} critical alerts of this kind."
+          summary: "{{ $labels.subject }}: {{ $labels.title }} ({{ $labels.job }})"
+          description: >-
+            First reported by {{ $labels.instance }}.
+            {{- with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: Run `dnslbctl status` to see each alert and its next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbWarns
         expr: >-
-          max by (job, kind, title, subject) (
-          dnslb_alerts{severity="warning",
+          group by (job, incident, cause, instance, kind, title, subject) (
+          job:dnslb_incident:open{severity="warning",
           kind!~"unknown|agent-silent|agent-suspect|drift|rival-writer|not-published",
-          kind!~"held-(first-contact|wildcard|configuration|drift)"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 1m
-        labels: {severity: warning}
+          kind!~"held-(first-contact|wildcard|configuration|drift)"})
+        labels: {severity: warning, cause: "", instance: ""}
         annotations:
-          summary: >-
-            {{ $labels.subject }}: {{ $labels.title }}
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
-          description: "The leader reports {{ $value }} warnings of this kind."
+          summary: "{{ $labels.subject }}: {{ $labels.title }} ({{ $labels.job }})"
+          description: >-
+            First reported by {{ $labels.instance }}.
+            {{- with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: Run `dnslbctl status` to see each warning and its next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
+      # A follower is cut off from a cluster that still has a leader, or alone sees a name down.
       - alert: DnslbStandbyWarns
         expr: >-
-          max by (job, instance, kind, title) (
-          (dnslb_alerts unless on (job, instance) dnslb_lease_held == 1)
-          unless on (job, kind)
-          (dnslb_attention_rows and on (job, instance) dnslb_lease_held == 1)) > 0
-          and on (job) max by (job) (dnslb_lease_held) == 1
-        for: 1m
+          group by (job, instance, kind, title) (
+          dnslb_incident{kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
+          or (dnslb_alerts{severity="critical", kind=~"outage|all-down"}
+          and dnslb_alerts offset 1m
+          unless on (job) job:dnslb_incident:open{severity="critical"}))
+          and on (job, instance) dnslb_lease_held == 0
+          and on (job) dnslb_leader_known == 1
+          unless on (job) (present_over_time(job:dnslb_leaderless:present[150s])
+          or ALERTS{alertname="DnslbNobodyMayWrite"})
         labels: {severity: warning}
         annotations:
           summary: "Only the follower {{ $labels.instance }} reports: {{ $labels.title }}"
           description: >-
-            DNS is not affected, but this instance may be unable to take over. The usual cause is
-            its own network.
+            The installation has a leader, but this instance may be unable to take over. The usual
+            cause is its own network.
           runbook: Run `dnslbctl status` on its host to see each alert and its next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbOutage
         expr: >-
-          max by (job, kind, subject) (
-          dnslb_alerts{severity="critical", kind="outage"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 10s
-        labels: {severity: critical}
+          group by (job, incident, cause, kind, subject) (
+          job:dnslb_incident:open{severity="critical", kind="outage"})
+        labels: {severity: critical, cause: ""}
         annotations:
-          summary: >-
-            An outage of {{ $labels.subject }} requires action
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          summary: An outage of {{ $labels.subject }} requires action ({{ $labels.job }})
           description: >-
             Some names have no healthy endpoint, or so many endpoints failed at once that
-            withdrawing them requires approval.
+            withdrawing them requires approval.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             Run `dnslbctl status` to see how many endpoints failed, which were withdrawn, and the
             command to run next.
@@ -186,16 +217,14 @@ groups:
 
       - alert: DnslbAllDown
         expr: >-
-          max by (job, kind, subject) (
-          dnslb_alerts{severity="critical", kind="all-down"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 10s
-        labels: {severity: critical}
+          group by (job, incident, cause, kind, subject) (
+          job:dnslb_incident:open{severity="critical", kind="all-down"})
+        labels: {severity: critical, cause: ""}
         annotations:
-          summary: >-
-            No endpoint of {{ $labels.subject }} is healthy
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
-          description: Their `when-all-down` setting determines which addresses are published.
+          summary: No endpoint of {{ $labels.subject }} is healthy ({{ $labels.job }})
+          description: >-
+            The `when-all-down` setting determines which addresses are
+            published.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             `dnslbctl endpoints` shows the votes, and `dnslbctl why NAME` explains what is
             published. If the health checks are wrong, run `dnslbctl force-up ENDPOINT --reason
@@ -223,31 +252,27 @@ groups:
 
       - alert: DnslbKnowsNothing
         expr: >-
-          max by (job, kind, subject) (
-          dnslb_alerts{severity="warning", kind="unknown"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 1m
-        labels: {severity: warning}
+          group by (job, incident, cause, kind, subject) (
+          job:dnslb_incident:open{severity="warning", kind="unknown"})
+        labels: {severity: warning, cause: ""}
         annotations:
-          summary: >-
-            The health of {{ $labels.subject }} is unknown
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
-          description: "Too few agents agree, so failed endpoints are not withdrawn."
+          summary: The health of {{ $labels.subject }} is unknown ({{ $labels.job }})
+          description: >-
+            Too few agents agree, so failed endpoints are not withdrawn.{{ with $labels.cause }}
+            Cause: {{ . }}{{ end }}
           runbook: Run `dnslbctl status` to see the cause and the affected names.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbHolds
         expr: >-
-          max by (job, kind, subject) (
-          dnslb_alerts{severity="critical", kind="held-withdrawal"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 10s
-        labels: {severity: critical}
+          group by (job, incident, cause, kind, subject) (
+          job:dnslb_incident:open{severity="critical", kind="held-withdrawal"})
+        labels: {severity: critical, cause: ""}
         annotations:
-          summary: >-
-            A withdrawal from {{ $labels.subject }} is awaiting approval
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
-          description: Unhealthy endpoints stay in DNS until you approve the change.
+          summary: A withdrawal from {{ $labels.subject }} is awaiting approval ({{ $labels.job }})
+          description: >-
+            Unhealthy endpoints stay in DNS until you approve the change.{{ with $labels.cause }}
+            Cause: {{ . }}{{ end }}
           runbook: >-
             Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
             reject it with `dnslbctl drop ID`.
@@ -255,18 +280,16 @@ groups:
 
       - alert: DnslbAsks
         expr: >-
-          max by (job, kind, subject) (
-          dnslb_alerts{severity="warning", kind=~"held-(first-contact|wildcard|configuration)"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 1m
-        labels: {severity: warning}
+          group by (job, incident, cause, kind, subject) (
+          job:dnslb_incident:open{severity="warning",
+          kind=~"held-(first-contact|wildcard|configuration)"})
+        labels: {severity: warning, cause: ""}
         annotations:
-          summary: >-
-            A change to {{ $labels.subject }} is awaiting approval
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          summary: A change to {{ $labels.subject }} is awaiting approval ({{ $labels.job }})
           description: >-
             A change would overwrite an unmanaged record or shadow a wildcard, or the leader's
-            configuration differs from the active one. The affected records are unchanged.
+            configuration differs from the active one. The affected records are
+            unchanged.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
             reject it with `dnslbctl drop ID`.
@@ -274,16 +297,14 @@ groups:
 
       - alert: DnslbDrift
         expr: >-
-          max by (job, kind, subject) (
-          dnslb_alerts{severity="warning", kind=~"drift|rival-writer|held-drift"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 1m
-        labels: {severity: warning}
+          group by (job, incident, cause, kind, subject) (
+          job:dnslb_incident:open{severity="warning", kind=~"drift|rival-writer|held-drift"})
+        labels: {severity: warning, cause: ""}
         annotations:
-          summary: >-
-            Something other than dnslb has changed {{ $labels.subject }}
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
-          description: The records in DNS differ from the desired records (drift).
+          summary: Something other than dnslb has changed {{ $labels.subject }} ({{ $labels.job }})
+          description: >-
+            The records in DNS differ from the desired records (drift).{{ with $labels.cause }}
+            Cause: {{ . }}{{ end }}
           runbook: >-
             Run `dnslbctl status` to see the records, and find what else writes to them. If the
             correction is held, apply it with `dnslbctl approve ID`.
@@ -304,16 +325,14 @@ groups:
 
       - alert: DnslbAgentsWithoutMajority
         expr: >-
-          max by (job, kind) (
-          dnslb_alerts{severity="critical", kind="no-quorum-of-agents"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 10s
-        labels: {severity: critical}
+          group by (job, incident, cause, kind) (
+          job:dnslb_incident:open{severity="critical", kind="no-quorum-of-agents"})
+        labels: {severity: critical, cause: ""}
         annotations:
-          summary: "At least half of the agents of {{ $labels.job }} are not reporting"
+          summary: At least half of the agents of {{ $labels.job }} are not reporting
           description: >-
             Without a majority of agents, endpoint health is unknown. No endpoint is withdrawn or
-            restored.
+            restored.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             Run `dnslbctl status` to see which agents are affected. Restart them or fix their
             connection.
@@ -321,16 +340,14 @@ groups:
 
       - alert: DnslbAgentSilent
         expr: >-
-          max by (job, kind, subject) (
-          dnslb_alerts{severity="warning", kind="agent-silent"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 1m
-        labels: {severity: warning}
+          group by (job, incident, cause, kind, subject) (
+          job:dnslb_incident:open{severity="warning", kind="agent-silent"})
+        labels: {severity: warning, cause: ""}
         annotations:
-          summary: >-
-            Agent {{ $labels.subject }} is not reporting
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
-          description: Redundancy is reduced. Failover works as long as a majority of agents report.
+          summary: Agent {{ $labels.subject }} is not reporting ({{ $labels.job }})
+          description: >-
+            Redundancy is reduced. Failover works as long as a majority of agents
+            report.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             Run `dnslbctl status` to see which agents are affected, then `systemctl status
             dnslb-agent` on their hosts.
@@ -338,37 +355,29 @@ groups:
 
       - alert: DnslbAgentSuspect
         expr: >-
-          label_replace(max by (job, kind, subject) (
-          dnslb_alerts{severity="warning", kind="agent-suspect"}
-          and on (job, instance) dnslb_lease_held == 1) > 0,
-          "agent", "$1", "subject", "(.*)")
-        for: 1m
-        labels: {severity: warning}
+          group by (job, incident, cause, kind, subject, agent) (label_replace(
+          job:dnslb_incident:open{severity="warning", kind="agent-suspect"},
+          "agent", "$1", "subject", "(.*)"))
+        labels: {severity: warning, cause: ""}
         annotations:
-          summary: >-
-            Agent {{ $labels.subject }} is unreliable
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          summary: Agent {{ $labels.subject }} is unreliable ({{ $labels.job }})
           description: >-
             It alone reports most endpoints down, or all its checks are inconclusive. The usual
-            cause is its own network.
+            cause is its own network.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             Run `dnslbctl endpoints` to see its votes, and check its connectivity to the endpoints.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbServerDown
         expr: >-
-          max by (job, kind, subject) (
-          dnslb_alerts{severity="critical", kind="server-silent"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 10s
-        labels: {severity: critical}
+          group by (job, incident, cause, kind, subject) (
+          job:dnslb_incident:open{severity="critical", kind="server-silent"})
+        labels: {severity: critical, cause: ""}
         annotations:
-          summary: >-
-            The DNS server {{ $labels.subject }} is not responding
-            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          summary: The DNS server {{ $labels.subject }} is not responding ({{ $labels.job }})
           description: >-
             Clients may be affected too. Records cannot be updated, so failed endpoints are not
-            withdrawn.
+            withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             Run `dnslbctl status` to identify the server. Start it or fix the network; dnslb resumes
             automatically.
@@ -376,17 +385,14 @@ groups:
 
       - alert: DnslbProviderFails
         expr: >-
-          max by (job, kind) (
-          dnslb_alerts{severity="critical", kind=~"zone-.*"}
-          and on (job, instance) dnslb_lease_held == 1) > 0
-          unless on (job, kind) (dnslb_alerts{kind="zone-error"}
-          unless on (job) min by (job) (dnslb_zone_down
-          and on (job, instance) dnslb_lease_held == 1) > 0)
-        for: 10s
-        labels: {severity: critical}
+          group by (job, incident, cause, kind) (
+          job:dnslb_incident:open{severity="critical", kind=~"zone-.*", kind!="zone-error"})
+        labels: {severity: critical, cause: ""}
         annotations:
           summary: "{{ $labels.job }} cannot read or update its zones"
-          description: DNS records are unchanged, and failed endpoints are not withdrawn.
+          description: >-
+            DNS records are unchanged, and failed endpoints are not
+            withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
             tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
@@ -394,17 +400,15 @@ groups:
 
       - alert: DnslbZoneFails
         expr: >-
-          max by (job, zone) (dnslb_zone_failures
-          and on (job, instance) dnslb_lease_held == 1) > 0
-          and on (job) (dnslb_alerts{severity="critical", kind="zone-error"}
-          and on (job, instance) dnslb_lease_held == 1)
-          unless on (job) min by (job) (dnslb_zone_down
-          and on (job, instance) dnslb_lease_held == 1) > 0
-        for: 10s
-        labels: {severity: critical}
+          group by (job, incident, cause, zone) (label_replace(
+          job:dnslb_incident:open{severity="critical", kind="zone-error"},
+          "zone", "$1", "subject", "(.*)"))
+        labels: {severity: critical, cause: ""}
         annotations:
-          summary: Access to zone {{ $labels.zone }} failed {{ $value }} times in a row
-          description: The zone cannot be read or updated, so its records are unchanged.
+          summary: Zone {{ $labels.zone }} cannot be read or updated ({{ $labels.job }})
+          description: >-
+            Its records are unchanged, and failed endpoints are not
+            withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
             tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
@@ -425,16 +429,19 @@ groups:
       # Also fires for a long lag that dnslb does not warn of, as with an auto-detected server.
       - alert: DnslbServerLags
         expr: >-
-          max by (job, zone, server) (dnslb_zone_server_lag_seconds
-          and on (job, instance) dnslb_lease_held == 1) > 120
+          group by (job, incident, cause, zone, server) (label_replace(label_replace(
+          job:dnslb_incident:open{severity="warning", kind="not-published"},
+          "zone", "$1", "subject", "(.*?)(?: at .*)?"), "server", "$1", "subject", ".* at (.*)"))
+          or (group by (job, zone, server) (dnslb_zone_server_lag_seconds > 180
+          and on (job, instance) dnslb_lease_held == 1)
           unless on (job) dnslb_attention_rows{kind="not-published", severity="warning"}
-          or max by (job, zone, server) (dnslb_zone_server_lag_seconds
-          and on (job, instance) dnslb_alerts{kind="not-published"})
-        for: 1m
-        labels: {severity: warning}
+          unless on (job) job:dnslb_incident:open{kind="not-published"})
+        labels: {severity: warning, cause: ""}
         annotations:
           summary: Name server {{ $labels.server }} is serving stale records for {{ $labels.zone }}
-          description: It has returned outdated addresses for {{ $value | humanizeDuration }}.
+          description: >-
+            Clients that query it may get outdated addresses.{{ with $labels.cause }} Cause:
+            {{ . }}{{ end }}
           runbook: >-
             `dnslbctl changes` lists the changes that are applied but not yet published. Check zone
             transfers to that server. dnslb keeps updating the zone meanwhile.
@@ -456,13 +463,15 @@ groups:
 
       - alert: DnslbFrozen
         expr: >-
-          max by (job, lb) (dnslb_frozen and on (job, instance) dnslb_lease_held == 1) > 0
-        labels: {severity: critical}
+          group by (job, incident, cause, lb) (label_replace(
+          job:dnslb_incident:open{severity="critical", kind="frozen"},
+          "lb", "$1", "subject", "(.*)"))
+        labels: {severity: critical, cause: ""}
         annotations:
           summary: Load balancer {{ $labels.lb }} is frozen by an error
           description: >-
             Its configuration is invalid or its evaluation failed, so its records are not updated.
-            Other load balancers are not affected.
+            Other load balancers are not affected.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
           runbook: >-
             Run `dnslbctl why {{ $labels.lb }}` to see the error. Fix a configuration error and
             reload. Otherwise, save the journal and run `systemctl restart dnslb` to retry.

@@ -1,0 +1,527 @@
+# Prometheus alerting rules for dnslb. Use one job per installation (the instances that share an
+# owner ID).
+#
+# critical: DNS may be wrong, or failover does not work. warning: can wait for working hours.
+# The `runbook` annotation lists the next steps, and `manual` the page that explains the problem.
+#
+# `dnslb_alerts` has only root causes, so one incident is one page. Its rules wait as long as
+# dnslb's own notifications do: 10 s for a critical alert, and a minute for a warning.
+#
+# Only the leader updates DNS, so alerts about DNS use its metrics:
+# `and on (job, instance) dnslb_lease_held == 1`. A problem that only a follower reports may be
+# caused by its own network, and is at most a warning.
+groups:
+  - name: dnslb
+    rules:
+      - alert: DnslbGone
+        expr: >-
+          max by (job) (up{job=~".*dnslb.*", job!~".*agent.*"}) == 0
+          or (absent(dnslb_build_info) unless on () up{job=~".*dnslb.*", job!~".*agent.*"} == 0)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: All instances of {{ or $labels.job "dnslb" }} are down or cannot be scraped
+          description: DNS records are unchanged, but failed endpoints may not be withdrawn.
+          runbook: >-
+            On each host, run `systemctl status dnslb`, `journalctl -u dnslb` and `dnslbctl status`.
+          manual: "docs/operations/troubleshooting.md#dnslb-is-not-running"
+
+      - alert: DnslbInstanceGone
+        expr: up{job=~".*dnslb.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is down or cannot be scraped"
+          description: "{{ $labels.job }} has lost an instance, so its redundancy is reduced."
+          runbook: >-
+            On its host, run `systemctl status dnslb` and `journalctl -u dnslb`; in Kubernetes,
+            `kubectl describe pod` and `kubectl logs`. With Raft, `dnslbctl members` on another
+            member shows when it was last seen.
+          manual: "docs/operations/troubleshooting.md#dnslb-is-not-running"
+
+      # Does not fire if a leader exists but is not scraped; see DnslbWriterNotScraped.
+      - alert: DnslbNobodyMayWrite
+        expr: >-
+          max by (job) (dnslb_lease_held) == 0 and min by (job) (dnslb_dry_run) == 0
+          and (max by (job) (dnslb_alerts{severity="critical"}) > 0
+          or max by (job) (max_over_time(dnslb_lease_held[1m])) == 0)
+          unless max by (job) (dnslb_leader_known) > max by (job) (dnslb_leader)
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no leader that can update DNS"
+          description: DNS records are unchanged, and failed endpoints are not withdrawn.
+          runbook: >-
+            Run `dnslbctl status` for the reason. With Raft, `dnslbctl members` lists the
+            unreachable members; start them or fix the network. If they are permanently lost, see
+            docs/operations/disaster-recovery.md. With a Kubernetes Lease, check the API server and
+            the Role; see docs/install/kubernetes.md.
+          manual: "docs/operations/troubleshooting.md#no-leader"
+
+      - alert: DnslbWriterNotScraped
+        expr: max by (job) (dnslb_leader_known) > max by (job) (dnslb_leader)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The leader of {{ $labels.job }} is not being scraped
+          description: Failover still works, but alerts that use the leader's metrics cannot fire.
+          runbook: >-
+            Find the leader with `dnslbctl members`. Make its metrics port reachable (settings
+            `listen` and `port`), and add it to the targets of this job.
+          manual: "docs/install/README.md#prometheus-and-grafana"
+
+      - alert: DnslbTwoMayWrite
+        expr: sum by (job) (dnslb_lease_held) > 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} instances of {{ $labels.job }} hold the leader lease (split brain)"
+          description: Separate clusters or single instances are running where there should be one.
+          runbook: >-
+            Run `dnslbctl members` on each host. Instances that do not list each other belong to
+            different clusters, or use different Kubernetes Leases. Stop the unintended one.
+          manual: "docs/concepts.md#ownership-marker-and-fencing"
+
+      - alert: DnslbMayNotWriteYet
+        expr: >-
+          max by (job, kind) (
+          dnslb_alerts{severity="critical", kind="gate-closed"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} is waiting for agent reports before it updates DNS"
+          description: >-
+            After startup or a long stall, enough agents must report first. Until then, failed
+            endpoints are not withdrawn.
+          runbook: Run `dnslbctl status` to see which agents have not reported, and check them.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbFailoverBlocked
+        expr: >-
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="failover-blocked"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+          and on (job) dnslb_failover_blocked{explained="false"} > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.subject }} cannot fail over
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: A failed address is still in DNS, or the health of a whole name is unknown.
+          runbook: Run `dnslbctl status` to see the addresses, the obstacle and the next step.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      # Excludes the kinds that have their own rule below.
+      - alert: DnslbNeedsSomebody
+        expr: >-
+          max by (job, kind, title, subject) (
+          dnslb_alerts{severity="critical",
+          kind!~"outage|all-down|held-withdrawal|no-quorum-of-agents|server-silent|zone-.*",
+          kind!~"frozen|failover-blocked|gate-closed"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.subject }}: {{ $labels.title }}
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: "The leader reports {{ $value }} critical alerts of this kind."
+          runbook: Run `dnslbctl status` to see each alert and its next step.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbWarns
+        expr: >-
+          max by (job, kind, title, subject) (
+          dnslb_alerts{severity="warning",
+          kind!~"unknown|agent-silent|agent-suspect|drift|rival-writer|not-published",
+          kind!~"held-(first-contact|wildcard|configuration|drift)"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.subject }}: {{ $labels.title }}
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: "The leader reports {{ $value }} warnings of this kind."
+          runbook: Run `dnslbctl status` to see each warning and its next step.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbStandbyWarns
+        expr: >-
+          max by (job, instance, kind, title) (
+          (dnslb_alerts unless on (job, instance) dnslb_lease_held == 1)
+          unless on (job, kind)
+          (dnslb_attention_rows and on (job, instance) dnslb_lease_held == 1)) > 0
+          and on (job) max by (job) (dnslb_lease_held) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Only the follower {{ $labels.instance }} reports: {{ $labels.title }}"
+          description: >-
+            DNS is not affected, but this instance may be unable to take over. The usual cause is
+            its own network.
+          runbook: Run `dnslbctl status` on its host to see each alert and its next step.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbOutage
+        expr: >-
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="outage"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            An outage of {{ $labels.subject }} requires action
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: >-
+            Some names have no healthy endpoint, or so many endpoints failed at once that
+            withdrawing them requires approval.
+          runbook: >-
+            Run `dnslbctl status` to see how many endpoints failed, which were withdrawn, and the
+            command to run next.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbAllDown
+        expr: >-
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="all-down"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            No endpoint of {{ $labels.subject }} is healthy
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: Their `when-all-down` setting determines which addresses are published.
+          runbook: >-
+            `dnslbctl endpoints` shows the votes, and `dnslbctl why NAME` explains what is
+            published. If the health checks are wrong, run `dnslbctl force-up ENDPOINT --reason
+            REASON --for 1h`.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbHalfDown
+        expr: >-
+          count by (job) (
+          dnslb_lb_dead_endpoints * 2 >= etcdcontroller_lb_total_endpoints
+          and etcdcontroller_lb_healthy_endpoints > 0
+          and on (job, instance) dnslb_lease_held == 1) > 0
+          unless on (job) (dnslb_outages{severity="critical"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value }} load balancers of {{ $labels.job }} have at least half of their endpoints
+            down
+          description: >-
+            The remaining endpoints carry all traffic. Drained endpoints do not count as down.
+          runbook: Run `dnslbctl endpoints` to see which endpoints are down and why.
+          manual: "docs/reference/alerts.md#degraded"
+
+      - alert: DnslbKnowsNothing
+        expr: >-
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind="unknown"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The health of {{ $labels.subject }} is unknown
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: "Too few agents agree, so failed endpoints are not withdrawn."
+          runbook: Run `dnslbctl status` to see the cause and the affected names.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbHolds
+        expr: >-
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="held-withdrawal"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            A withdrawal from {{ $labels.subject }} is awaiting approval
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: Unhealthy endpoints stay in DNS until you approve the change.
+          runbook: >-
+            Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
+            reject it with `dnslbctl drop ID`.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbAsks
+        expr: >-
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind=~"held-(first-contact|wildcard|configuration)"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A change to {{ $labels.subject }} is awaiting approval
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: >-
+            A change would overwrite an unmanaged record or shadow a wildcard, or the leader's
+            configuration differs from the active one. The affected records are unchanged.
+          runbook: >-
+            Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
+            reject it with `dnslbctl drop ID`.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbDrift
+        expr: >-
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind=~"drift|rival-writer|held-drift"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Something other than dnslb has changed {{ $labels.subject }}
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: The records in DNS differ from the desired records (drift).
+          runbook: >-
+            Run `dnslbctl status` to see the records, and find what else writes to them. If the
+            correction is held, apply it with `dnslbctl approve ID`.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbChangeWaits
+        expr: >-
+          max by (job) (time() - dnslb_change_oldest_timestamp_seconds{state!="held"}
+          and on (job, instance) dnslb_lease_held == 1) > 600
+          unless on (job) max by (job) (dnslb_paused) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A DNS change in {{ $labels.job }} has been pending for {{ $value | humanizeDuration }}
+          description: The change needs no approval, but has not reached DNS.
+          runbook: Run `dnslbctl changes` to see what it is waiting for.
+          manual: "docs/operations/troubleshooting.md#dns-is-wrong-now"
+
+      - alert: DnslbAgentsWithoutMajority
+        expr: >-
+          max by (job, kind) (
+          dnslb_alerts{severity="critical", kind="no-quorum-of-agents"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "At least half of the agents of {{ $labels.job }} are not reporting"
+          description: >-
+            Without a majority of agents, endpoint health is unknown. No endpoint is withdrawn or
+            restored.
+          runbook: >-
+            Run `dnslbctl status` to see which agents are affected. Restart them or fix their
+            connection.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbAgentSilent
+        expr: >-
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind="agent-silent"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Agent {{ $labels.subject }} is not reporting
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: Redundancy is reduced. Failover works as long as a majority of agents report.
+          runbook: >-
+            Run `dnslbctl status` to see which agents are affected, then `systemctl status
+            dnslb-agent` on their hosts.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbAgentSuspect
+        expr: >-
+          label_replace(max by (job, kind, subject) (
+          dnslb_alerts{severity="warning", kind="agent-suspect"}
+          and on (job, instance) dnslb_lease_held == 1) > 0,
+          "agent", "$1", "subject", "(.*)")
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Agent {{ $labels.subject }} is unreliable
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: >-
+            It alone reports most endpoints down, or all its checks are inconclusive. The usual
+            cause is its own network.
+          runbook: >-
+            Run `dnslbctl endpoints` to see its votes, and check its connectivity to the endpoints.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbServerDown
+        expr: >-
+          max by (job, kind, subject) (
+          dnslb_alerts{severity="critical", kind="server-silent"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The DNS server {{ $labels.subject }} is not responding
+            ({{ $labels.job }}{{ if gt $value 1.0 }}; {{ $value }} alerts{{ end }})
+          description: >-
+            Clients may be affected too. Records cannot be updated, so failed endpoints are not
+            withdrawn.
+          runbook: >-
+            Run `dnslbctl status` to identify the server. Start it or fix the network; dnslb resumes
+            automatically.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbProviderFails
+        expr: >-
+          max by (job, kind) (
+          dnslb_alerts{severity="critical", kind=~"zone-.*"}
+          and on (job, instance) dnslb_lease_held == 1) > 0
+          unless on (job, kind) (dnslb_alerts{kind="zone-error"}
+          unless on (job) min by (job) (dnslb_zone_down
+          and on (job, instance) dnslb_lease_held == 1) > 0)
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} cannot read or update its zones"
+          description: DNS records are unchanged, and failed endpoints are not withdrawn.
+          runbook: >-
+            `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
+            tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
+
+      - alert: DnslbZoneFails
+        expr: >-
+          max by (job, zone) (dnslb_zone_failures
+          and on (job, instance) dnslb_lease_held == 1) > 0
+          and on (job) (dnslb_alerts{severity="critical", kind="zone-error"}
+          and on (job, instance) dnslb_lease_held == 1)
+          unless on (job) min by (job) (dnslb_zone_down
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: Access to zone {{ $labels.zone }} failed {{ $value }} times in a row
+          description: The zone cannot be read or updated, so its records are unchanged.
+          runbook: >-
+            `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
+            tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
+          manual: "docs/reference/alerts.md#zone-error"
+
+      - alert: DnslbZoneNotRead
+        expr: >-
+          (time() - dnslb_zone_last_read_timestamp_seconds) > 3600
+          and on (job, instance) dnslb_lease_held == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Zone {{ $labels.zone }} has not been read for {{ $value | humanizeDuration }}
+          description: Changes made outside dnslb (drift) are not being detected.
+          runbook: Run `dnslbctl status` for the reason, and `dnslbctl sync` to read the zone now.
+          manual: "docs/reference/alerts.md#zone-error"
+
+      # Also fires for a long lag that dnslb does not warn of, as with an auto-detected server.
+      - alert: DnslbServerLags
+        expr: >-
+          max by (job, zone, server) (dnslb_zone_server_lag_seconds
+          and on (job, instance) dnslb_lease_held == 1) > 120
+          unless on (job) dnslb_attention_rows{kind="not-published", severity="warning"}
+          or max by (job, zone, server) (dnslb_zone_server_lag_seconds
+          and on (job, instance) dnslb_alerts{kind="not-published"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Name server {{ $labels.server }} is serving stale records for {{ $labels.zone }}
+          description: It has returned outdated addresses for {{ $value | humanizeDuration }}.
+          runbook: >-
+            `dnslbctl changes` lists the changes that are applied but not yet published. Check zone
+            transfers to that server. dnslb keeps updating the zone meanwhile.
+          manual: "docs/reference/alerts.md#not-published"
+
+      - alert: DnslbUnverified
+        expr: >-
+          max by (job, zone) (dnslb_zone_unverified
+          and on (job, instance) dnslb_lease_held == 1) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: DNS updates for {{ $labels.zone }} cannot be verified
+          description: None of the zone's name servers can be queried.
+          runbook: >-
+            Run `dnslbctl status` for the reason. Set `verify-servers` to reachable name servers, or
+            to `off`.
+          manual: "docs/reference/alerts.md#not-verified"
+
+      - alert: DnslbFrozen
+        expr: >-
+          max by (job, lb) (dnslb_frozen and on (job, instance) dnslb_lease_held == 1) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Load balancer {{ $labels.lb }} is frozen by an error
+          description: >-
+            Its configuration is invalid or its evaluation failed, so its records are not updated.
+            Other load balancers are not affected.
+          runbook: >-
+            Run `dnslbctl why {{ $labels.lb }}` to see the error. Fix a configuration error and
+            reload. Otherwise, save the journal and run `systemctl restart dnslb` to retry.
+          manual: "docs/reference/alerts.md#frozen"
+
+      - alert: DnslbPausedLong
+        expr: max by (job) (dnslb_paused) > 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: DNS updates in {{ $labels.job }} have been paused for two hours
+          description: Paused records are not updated, even if endpoints fail.
+          runbook: >-
+            `dnslbctl overrides` shows who paused them and why. Run `dnslbctl resume` to resume
+            updates.
+          manual: "docs/reference/alerts.md#paused"
+
+      - alert: DnslbLeadersChange
+        expr: >-
+          changes(max by (job) (dnslb_term and on (job, instance) dnslb_lease_held == 1)[15m:]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} had {{ $value }} leader changes in 15 minutes"
+          description: >-
+            Heartbeats or Lease renewals are late. DNS updates stop briefly at each leader change.
+          runbook: >-
+            `dnslbctl events` shows when. Check disk and network latency. With Raft, set
+            raft-profile = "wan" on all members; with a Lease, check the API server's latency.
+          manual: "docs/reference/alerts.md#raft-slow"
+
+      - alert: DnslbStalls
+        expr: increase(dnslb_loop_stalls_total[10m]) > 20
+        labels: {severity: warning}
+        annotations:
+          summary: The event loop of {{ $labels.instance }} stalls frequently
+          description: Stalls delay failover, especially those of 2 seconds or more.
+          runbook: >-
+            `dnslbctl events` shows when. The host is short of CPU or has a slow disk; add resources
+            or move the instance.
+          manual: "docs/reference/alerts.md#checks-late"
+
+      - alert: DnslbEtcdFails
+        expr: increase(etcdcontroller_errors_etcd[10m]) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} had {{ $value }} etcd errors in 10 minutes"
+          description: The last health reports remain in use until they expire.
+          runbook: "`dnslbctl status` shows the error. Check etcd with `etcdctl endpoint health`."
+          manual: "docs/reference/alerts.md#etcd"
+
+      - alert: DnslbRefusesClients
+        expr: sum by (job, instance, listener) (rate(dnslb_refused_total[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} is rejecting requests on its {{ $labels.listener }} listener
+          description: A client is sending too many requests, or invalid ones.
+          runbook: >-
+            Enable `debug` to log the clients, and block them from that port. `dnslbctl status`
+            still works.
+          manual: "docs/operations/security.md"

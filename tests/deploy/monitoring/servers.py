@@ -1,0 +1,152 @@
+"""A real Prometheus and Alertmanager with the manual's settings, and a webhook receiver."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import threading
+import time
+import urllib.parse
+import urllib.request
+from collections.abc import Iterable
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.patience import PATIENCE_S, looks
+from tests.system.ports import free_port
+from tests.tidy import ROOT
+
+RULES = ROOT / "docs/deploy/prometheus/dnslb.rules.yml"
+OLD_RULES = Path(__file__).with_name("dnslb-0.4.0.rules.yml")
+DASHBOARD = ROOT / "docs/deploy/grafana/dnslb.json"
+MANUAL = ROOT / "docs/install/README.md"
+
+
+def from_manual(file_name: str) -> Any:
+    """Return the manual's example of this file."""
+    (block,) = re.findall(rf"```yaml\n# {re.escape(file_name)}\n([^`]*)```", MANUAL.read_text())
+    return yaml.safe_load(block)
+
+
+class Receiver:
+    """Accepts webhooks, and keeps the JSON bodies for each path."""
+
+    def __init__(self) -> None:
+        received: list[tuple[str, Any]] = []
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                received.append((self.path, json.loads(body)))
+                self.send_response(204)
+                self.end_headers()
+
+            def log_message(self, *_: object) -> None:
+                """Log nothing."""
+
+        self.received = received
+        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self._server.server_port}"
+        threading.Thread(target=self._server.serve_forever, daemon=True).start()
+
+    def bodies(self, path: str) -> list[Any]:
+        return [body for at, body in self.received if at == path]
+
+    def close(self) -> None:
+        self._server.shutdown()
+        self._server.server_close()
+
+
+class _Server:
+    def __init__(self, program: str, directory: Path, config: object, *flags: str) -> None:
+        if shutil.which(program) is None:
+            pytest.skip(f"there is no {program} here (Debian: {program})")
+        directory.mkdir(exist_ok=True)
+        (directory / "config.yml").write_text(yaml.safe_dump(config))
+        self.address = f"127.0.0.1:{free_port()}"
+        command = [program, "--config.file=config.yml", f"--web.listen-address={self.address}"]
+        with (directory / "log").open("w") as log:
+            self._process = subprocess.Popen([*command, *flags], cwd=directory, stderr=log)
+        for in_time in looks():
+            if self._is_ready():
+                return
+            if not in_time or self._process.poll() is not None:
+                self.close()
+                pytest.fail((directory / "log").read_text())
+
+    def _is_ready(self) -> bool:
+        try:
+            self._get("/-/ready")
+        except OSError:
+            return False
+        return True
+
+    def _get(self, path: str) -> bytes:
+        try:
+            with urllib.request.urlopen(f"http://{self.address}{path}", timeout=PATIENCE_S) as body:
+                return body.read()
+        except urllib.error.HTTPError as error:
+            with error:
+                raise OSError(f"{path}: {error.read().decode()}") from None
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.wait()
+
+
+class Alertmanager(_Server):
+    """Sends the notifications for each of the manual's receivers to that path of ``url``."""
+
+    def __init__(self, directory: Path, url: str) -> None:
+        config = from_manual("alertmanager.yml")
+        for receiver in config["receivers"]:
+            for webhook in receiver["webhook_configs"]:
+                webhook["url"] = f"{url}/{receiver['name']}"
+        flags = ("--storage.path=data", "--cluster.listen-address=")
+        super().__init__("prometheus-alertmanager", directory, config, *flags)
+
+
+class Prometheus(_Server):
+    """Scrapes dnslb at ``ports``. ``settings`` replace top-level keys of the manual's example."""
+
+    def __init__(
+        self,
+        directory: Path,
+        ports: Iterable[int],
+        alertmanager: Alertmanager | None,
+        rules: Path = RULES,
+        **settings: object,
+    ) -> None:
+        config = from_manual("prometheus.yml") | settings
+        (job,) = config["scrape_configs"]
+        job["static_configs"][0]["targets"] = [f"127.0.0.1:{port}" for port in ports]
+        (notified,) = config["alerting"]["alertmanagers"]
+        notified["static_configs"][0]["targets"] = [alertmanager.address] if alertmanager else []
+        directory.mkdir()
+        shutil.copy(rules, directory / config["rule_files"][0])
+        super().__init__("prometheus", directory, config, "--storage.tsdb.path=data")
+
+    def api(self, path: str, **parameters: object) -> Any:
+        reply = json.loads(self._get(f"/api/v1/{path}?{urllib.parse.urlencode(parameters)}"))
+        assert not reply.get("warnings"), reply
+        return reply["data"]
+
+    def query(self, expr: str) -> list[dict[str, str]]:
+        """Return the labels of the series that an expression has now."""
+        return [one["metric"] for one in self.api("query", query=expr)["result"]]
+
+    def query_range(self, expr: str) -> list[dict[str, str]]:
+        """Return the labels of the series that an expression had in the last ten minutes."""
+        now = time.time()
+        data = self.api("query_range", query=expr, start=now - 600, end=now, step=5)
+        return [one["metric"] for one in data["result"]]
+
+    def rule_errors(self) -> list[str]:
+        rules = (rule for group in self.api("rules")["groups"] for rule in group["rules"])
+        return [f"{rule['name']}: {rule['lastError']}" for rule in rules if "lastError" in rule]

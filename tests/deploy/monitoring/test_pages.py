@@ -1,0 +1,233 @@
+"""Real daemons page through a real Prometheus and Alertmanager as they do through the webhook."""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.deploy.monitoring.servers import DASHBOARD, OLD_RULES, Alertmanager, Prometheus, Receiver
+from tests.patience import PATIENCE_S, looks
+from tests.system.harness import ZONE, Endpoint, Stage
+from tests.system.ports import free_port
+from tests.system.raft_harness import Cluster
+
+RESOLUTION_S = 120
+"""An incident does not resolve for this long after a start or a leader change."""
+
+
+class Monitoring:
+    """Prometheus, Alertmanager, and one receiver for both it and dnslb's own webhook."""
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self.directory, self.stack = directory, stack
+        self.receiver = stack.enter_context(closing(Receiver()))
+        self.notify_table = f'[notify]\nwebhook = "{self.receiver.url}/dnslb"\n'
+        self._alertmanager = stack.enter_context(
+            closing(Alertmanager(directory / "alertmanager", self.receiver.url))
+        )
+        self.prometheus: Prometheus
+
+    def scrape(self, ports: Sequence[int]) -> None:
+        prometheus = Prometheus(self.directory / "prometheus", ports, self._alertmanager)
+        self.prometheus = self.stack.enter_context(closing(prometheus))
+
+    def pages(self, state: str = "firing") -> list[Any]:
+        """Return the alert in each of Alertmanager's pages."""
+        bodies = [body for body in self.receiver.bodies("/pager") if body["status"] == state]
+        assert all(len(body["alerts"]) == 1 for body in bodies)
+        return [body["alerts"][0] for body in bodies]
+
+    def webhooks(self, state: str = "firing") -> list[Any]:
+        bodies = self.receiver.bodies("/dnslb")
+        return [one for one in bodies if (one["state"], one["severity"]) == (state, "critical")]
+
+    def wait(self, condition: Callable[[], object]) -> None:
+        for in_time in looks(RESOLUTION_S + PATIENCE_S):
+            if condition():
+                return
+            assert in_time, self.receiver.received
+
+    def wait_for(self, firing: int, resolved: int = 0) -> None:
+        """Wait until both ways have sent this many pages and resolutions, and allow no more."""
+        expected = [firing, firing, resolved, resolved]
+
+        def counts() -> list[int]:
+            ways = (self.pages, self.webhooks)
+            return [len(way(state)) for state in ("firing", "resolved") for way in ways]
+
+        self.wait(lambda: all(have >= want for have, want in zip(counts(), expected, strict=True)))
+        assert counts() == expected, self.receiver.received
+        assert self.prometheus.rule_errors() == []
+
+    def wait_until_evaluated(self, condition: str) -> None:
+        """Wait until a PromQL condition holds, and the rules have been evaluated since."""
+        self.wait(lambda: self.prometheus.query(condition))
+        seen: set[str] = set()
+
+        def has_run_twice() -> bool:
+            seen.add(self.prometheus.api("rules")["groups"][0]["lastEvaluation"])
+            return len(seen) > 2
+
+        self.wait(has_run_twice)
+
+
+@pytest.fixture
+def monitoring(tmp_path: Path) -> Iterator[Monitoring]:
+    with ExitStack() as stack:
+        yield Monitoring(tmp_path, stack)
+
+
+def name_table(name: str, endpoint: Endpoint, address: str) -> str:
+    monitor = f'{{ monitor = "http://127.0.0.1:{endpoint.port}", address = "{address}" }}'
+    return f'[lb."{name}.example.org"]\nup-after = 0.2\nendpoints = [{monitor}]\n'
+
+
+def start_instance(monitoring: Monitoring, tables: str = "") -> tuple[Stage, int]:
+    stage, port = Stage(monitoring.directory), free_port()
+    monitoring.stack.callback(stage.close)
+    stage.more = f"port = {port}\n{monitoring.notify_table}{tables}"
+    stage.configure()
+    stage.start()
+    stage.wait_answer("1", "2")
+    return stage, port
+
+
+def start_cluster(monitoring: Monitoring, **names: Endpoint) -> Cluster:
+    zones = monitoring.directory / "zones"
+    zones.mkdir()
+    (zones / "example.org.zone").write_text(ZONE)
+    tables = [name_table(n, one, f"192.0.2.{i}") for i, (n, one) in enumerate(names.items(), 1)]
+    cluster = Cluster(
+        monitoring.directory,
+        publisher=f'provider = "file"\nfile-dir = "{zones}"\nfile-shared = true',
+        tables=monitoring.notify_table + "".join(tables),
+    )
+    monitoring.stack.callback(cluster.close)
+    for endpoint in names.values():
+        monitoring.stack.callback(endpoint.down)
+    cluster.form()
+    monitoring.scrape([seat.metrics_port for seat in cluster.seats.values()])
+    cluster.wait(lambda: f"192.0.2.{len(names)}\n" in (zones / "example.org.zone").read_text())
+    monitoring.wait_until_evaluated("count(dnslb_leader_known == 1) == 3")
+    return cluster
+
+
+def dashboard_results(prometheus: Prometheus) -> dict[str, list[dict[str, str]]]:
+    """Run every query as Grafana would, and return the series of each panel, in order."""
+    variables = {"$job": "dnslb", "$lb": ".*", "$__rate_interval": "1m"}
+    results: dict[str, list[dict[str, str]]] = {}
+    for panel in json.loads(DASHBOARD.read_text())["panels"]:
+        for target in panel.get("targets", ()):
+            expr = target["expr"]
+            for name, value in variables.items():
+                expr = expr.replace(name, value)
+            run = prometheus.query if target.get("instant") else prometheus.query_range
+            results.setdefault(panel["title"], []).extend(run(expr))
+    return results
+
+
+def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(monitoring: Monitoring) -> None:
+    stage, port = start_instance(monitoring)
+    assert stage.ctl("drain", "192.0.2.1", "--reason", "test").returncode == 0
+    stage.endpoints[1].down()
+    monitoring.scrape([port])
+    monitoring.wait_for(1)
+    (page,), (webhook,) = monitoring.pages(), monitoring.webhooks()
+    assert page["labels"].keys() == {"alertname", "job", "severity", "incident", "kind", "subject"}
+    assert page["labels"]["incident"] == webhook["id"]
+    assert "www.example.org" in page["annotations"]["summary"]
+    assert f"Cause: {webhook['summary'][:100]}" in page["annotations"]["description"]
+
+    monitoring.wait(lambda: monitoring.prometheus.query("rate(general_errors_total[1m])"))
+    results = dashboard_results(monitoring.prometheus)
+    incidents, names, servers = list(results.values())[:3]
+    assert [(one["id"], one["subject"]) for one in incidents] == [
+        (webhook["id"], "www.example.org")
+    ]
+    assert names == [{"lb": "www.example.org"}] * 3
+    assert {(one["server"], one["state"]) for one in servers} == {
+        ("192.0.2.1", "drain"),
+        ("192.0.2.2", "down"),
+    }
+    assert [title for title, series in results.items() if not series] == ["Name server lag"]
+
+
+def test_copy_of_the_rules_of_040_still_pages(monitoring: Monitoring) -> None:
+    stage, port = start_instance(monitoring)
+    for endpoint in stage.endpoints:
+        endpoint.down()
+    fast = {"global": {"evaluation_interval": "1s"}}
+    old = Prometheus(monitoring.directory / "old", [port], None, OLD_RULES, **fast)
+    with closing(old):
+        monitoring.wait(lambda: old.query('ALERTS{alertstate="firing"}'))
+        (alert,) = old.query('ALERTS{alertstate="firing"}')
+        assert old.rule_errors() == []
+    assert (alert["alertname"], alert["severity"]) == ("DnslbOutage", "critical")
+    assert (alert["kind"], alert["subject"]) == ("outage", "www.example.org")
+
+
+@pytest.mark.long
+def test_overlapping_outages_page_and_resolve_separately_across_a_restart(
+    monitoring: Monitoring,
+) -> None:
+    staging = Endpoint()
+    stage, port = start_instance(monitoring, name_table("staging", staging, "192.0.2.9"))
+    monitoring.scrape([port])
+    staging.down()
+    monitoring.wait_for(1)
+    for endpoint in stage.endpoints:
+        endpoint.down()
+    monitoring.wait_for(2)
+    subjects = [page["labels"]["subject"] for page in monitoring.pages()]
+    assert subjects == ["staging.example.org", "www.example.org"]
+    stage.stop(signal.SIGKILL)
+    monitoring.wait_until_evaluated("up == 0")
+    stage.start()
+    monitoring.wait_until_evaluated("up == 1")
+    stage.endpoints[0].up()
+    monitoring.wait_for(2, resolved=1)
+    assert monitoring.pages("resolved")[0]["labels"]["subject"] == "www.example.org"
+
+
+@pytest.mark.long
+def test_page_survives_leader_changes_and_followers_add_no_warning(monitoring: Monitoring) -> None:
+    www = Endpoint()
+    cluster = start_cluster(monitoring, www=www)
+    www.down()
+    monitoring.wait_for(1)
+    first = cluster.leader()
+    cluster.raft(first, "leadership-transfer")
+    second = cluster.leader(but=first)
+    leads = f'dnslb_lease_held{{instance="127.0.0.1:{cluster[second].metrics_port}"}} == 1'
+    monitoring.wait_until_evaluated(leads)
+    cluster.stop(second, signal.SIGKILL)
+    monitoring.wait_until_evaluated("up == 0")
+    cluster.start(second)
+    monitoring.wait_until_evaluated("min_over_time(dnslb_alerts[70s]) and dnslb_alerts offset 70s")
+    monitoring.wait_for(1)
+    www.up()
+    monitoring.wait_for(1, resolved=1)
+    assert monitoring.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []
+
+
+@pytest.mark.long
+def test_lost_quorum_is_one_page_and_one_resolution(monitoring: Monitoring) -> None:
+    cluster = start_cluster(monitoring, www=Endpoint())
+    leader = cluster.leader()
+    stopped = [leader, next(name for name in cluster.seats if name != leader)]
+    for name in stopped:
+        cluster.stop(name, signal.SIGKILL)
+    monitoring.wait_for(1)
+    (page,) = monitoring.pages()
+    assert page["labels"]["alertname"] == "DnslbNobodyMayWrite"
+    assert "Cause: " in page["annotations"]["description"]
+    for name in stopped:
+        cluster.start(name)
+    monitoring.wait_for(1, resolved=1)
+    assert monitoring.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []
