@@ -125,10 +125,10 @@ def test_reads_stay_within_half_of_the_rate_limit_and_delay_no_withdrawal() -> N
     """Rule 3.15 of `safety.md`."""
     zones = tuple(f"zone{n}.example" for n in range(8))
     lbs = [balancer(f"www.{zone}", A, B, V6) for zone in zones]
-    limits = Capabilities(call_limits=CallLimits((RateLimit(12, 60.0),), 1, 1))
+    limits = Capabilities(call_limits=CallLimits((RateLimit(30, 60.0),), 1, 1))
     world = Provider(settings(*lbs, capabilities=limits), zones).fail(B)
     world.wait(300)
-    assert len(world.reads) <= 30
+    assert len(world.reads) <= 75
     assert min(map(world.reads.count, zones)) > 300 / world.settings.download_interval_s
     world.vote_all({V6: "down"})
     assert not any(world.dns(lb.name, "AAAA") for lb in lbs)
