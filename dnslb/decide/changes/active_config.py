@@ -122,7 +122,9 @@ def _without_configuration_changes(d: RRsetDifference, digests: bytes | None) ->
         return is_unhealthy or (alike and known.has_same_priority_and_monitors(address))
 
     withdrawn = {a for a in d.withdrawn if may_withdraw(a)}
-    added = {a for a in d.wanted if a in ours or known.has_same_priority_and_monitors(a)}
+    # An address that only an earlier write had may have been removed by the active configuration.
+    newest = d.owned.newest if d.owned else ()
+    added = {a for a in d.wanted if a in newest or known.has_same_priority_and_monitors(a)}
     wanted = tuple(sorted((set(d.before) - withdrawn) | added))
     if d.key.rtype == CNAME and len(wanted) != 1:
         # A CNAME needs exactly one target, so if only half of the switch is allowed, keep the

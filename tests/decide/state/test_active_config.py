@@ -81,6 +81,19 @@ def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(end:
     assert world.kinds() == (["released"] if end == "agreement" else [])
 
 
+def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() -> None:
+    before = ruled(lb(A, B, C))
+    before.slow = True
+    reload(before, lb(A, B), digest="new")
+    before.publish(WWW, A, B)
+    outdated = settings(lb(A, B, C), digest="old")
+    world = World(outdated, records=before.records, state=before.state).start(lease=False)
+    world.vote_all("up")
+    world.wait(5)
+    world.feed(LeaseChanged(world.lease(term=1)))
+    assert (world.dns(WWW), world.kinds()) == ((A, B), ["held-configuration"])
+
+
 def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
     world = ruled(lb(A, B), balancer("api.example.org", A, B))
     world.hold_commits = True
