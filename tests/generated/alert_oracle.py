@@ -111,7 +111,7 @@ class AlertOracle:
         unknown = {
             one.value: one
             for one in balancer.entries.values()
-            if world.passes(check, one.server) is None and one.value not in world.overrides
+            if world.passes(check, one.server) is None and not one.override
         }
         if not unknown:
             return

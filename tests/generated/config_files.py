@@ -11,12 +11,12 @@ from tests.generated.scenario import (
     BARE_CHECKS,
     FALLBACK,
     HOSTS_ZONE,
+    HTTP_CHECKS,
     Provider,
     Scenario,
-    host_name,
     internal_address,
 )
-from tests.generated.world import Balancer, World
+from tests.generated.world import Balancer, Entry, World
 
 AGENT_PORT = 8443
 
@@ -27,6 +27,21 @@ def url(check: str, host: str) -> str:
     host = f"[{host}]" if ":" in host else host
     endings = {"tcp": ":80", "tls": ":443", "none": ":80", "exec": ":80/bin/true"}
     return f"{check}://{host}{endings.get(check, '')}"
+
+
+def check_port(entry: Entry) -> int:
+    return 8000 + entry.revision if entry.revision else 80
+
+
+def check_url(balancer: Balancer, entry: Entry) -> str:
+    """Return an endpoint's check. An edit changes a configured page, and otherwise the port."""
+    name = balancer.name
+    host = internal_address(entry.server) if name.source == "table" else entry.value
+    if not entry.revision:
+        return url(name.check, host)
+    if name.check in HTTP_CHECKS and name.source != "file":
+        return f"{url(name.check, host)}/v{entry.revision}"
+    return f"{name.check}://{f'[{host}]' if ':' in host else host}:{check_port(entry)}"
 
 
 def _toml(settings: dict[str, object]) -> str:
@@ -141,10 +156,9 @@ def _endpoints(balancer: Balancer, directory: Path) -> dict[str, object]:
 def _listed_endpoints(balancer: Balancer) -> list[object]:
     name, endpoints = balancer.name, []
     for entry in balancer.listed:
-        host = host_name(entry.server) if name.source == "cname" else entry.value
-        table: dict[str, object] = {"monitor": url(name.check, host)}
+        table: dict[str, object] = {"monitor": check_url(balancer, entry)}
         if name.source == "table":
-            table = {"monitor": url(name.check, internal_address(entry.server)), "address": host}
+            table["address"] = entry.value
         if entry.priority:
             table["priority"] = entry.priority
         if entry.site:
@@ -165,7 +179,7 @@ def _write_targets_files(world: World, directory: Path) -> None:
         if balancer.name.source == "file":
             contents[balancer.name.label] = [
                 {
-                    "targets": [url(balancer.name.check, entry.value)],
+                    "targets": [check_url(balancer, entry)],
                     "labels": {"priority": str(entry.priority), "site": entry.site},
                 }
                 for entry in balancer.listed

@@ -133,8 +133,8 @@ class Expectations:
         detected = max(self.ready_from, balancer.added) + self.round_s
         detected += DETECTION_S if is_slow else 1
         for entry in balancer.listed:
-            if not entry.has_passed and entry.value not in self.world.overrides:
-                usable_from = self._usable_from(balancer, entry)
+            if not entry.has_passed and not entry.override:
+                usable_from = self.usable_from(balancer, entry)
                 entry.has_passed = self.world.now() > max(detected, usable_from)
 
     # -------------------------------------------------------------------------------- one address
@@ -144,14 +144,14 @@ class Expectations:
         world = self.world
         if world.passes(balancer.name.check, entry.server) is not False:
             return NEVER
-        if world.overrides.get(entry.value) == "force-up":
+        if entry.override == "force-up":
             return NEVER
         since = world.servers[entry.server].since
         if since > self.stopped - 60:
             since = max(since, min(self.started, world.now()))
         if balancer.name.down_after:
             since = max(since, self.started, balancer.added, entry.listed_changed)
-        since = max(since, world.override_changed.get(entry.value, LONG_AGO))
+        since = max(since, entry.override_changed, entry.check_changed)
         since = max(since, self.checked_from(balancer, entry))
         if balancer.is_bare and not entry.has_passed:
             since = max(since, self.started, balancer.added, entry.listed_changed)
@@ -159,14 +159,14 @@ class Expectations:
         since += ANCHORS_S * world.scenario.anchors
         return since + self.detection_s(balancer, entry.server) + balancer.name.down_after
 
-    def _unusable_from(self, balancer: Balancer, entry: Entry) -> float:
+    def unusable_from(self, balancer: Balancer, entry: Entry) -> float:
         times = [NEVER]
         # Row: "the address has never passed its auto-detected check".
         if entry.has_passed or not balancer.is_bare:
             times.append(self._down_from(balancer, entry))
-        override = self.world.overrides.get(entry.value)
+        override = entry.override
         if override in ("drain", "force-down"):
-            times.append(self.world.override_changed[entry.value] + 1)
+            times.append(entry.override_changed + 1)
         if entry.is_cordoned and not override and not self.world.scenario.ipv6:
             times.append(entry.cordon_changed + 3)
         if not entry.is_listed:
@@ -180,18 +180,18 @@ class Expectations:
         if balancer.name.source in ("host", "srv"):
             lag_s, since = DNS_SOURCE_REMOVAL_S, max(since, self.ready_from)
         known_from = [
-            min(self._usable_from(balancer, one), self._unusable_from(balancer, one))
+            min(self.usable_from(balancer, one), self.unusable_from(balancer, one))
             for one in balancer.listed
         ]
         return max(since + lag_s, *known_from)
 
-    def _usable_from(self, balancer: Balancer, entry: Entry) -> float:
-        override = self.world.overrides.get(entry.value)
+    def usable_from(self, balancer: Balancer, entry: Entry) -> float:
+        override = entry.override
         if not entry.is_listed or (override != "force-up" and (override or entry.is_cordoned)):
             return NEVER
         server = self.world.servers[entry.server]
         listed_from = entry.listed_changed + SOURCE_LAG_S.get(balancer.name.source, 1)
-        changed = max(self.world.override_changed.get(entry.value, LONG_AGO), entry.cordon_changed)
+        changed = max(entry.override_changed, entry.cordon_changed)
         if override == "force-up":
             return max(listed_from, changed) + SLACK_S
         if not self.world.passes(balancer.name.check, entry.server):
@@ -209,18 +209,18 @@ class Expectations:
         if entry.priority or entry.is_cordoned or not entry.is_listed or world.outdated_member:
             return NEVER
         is_unknown = world.passes(balancer.name.check, entry.server) is None
-        if not is_unknown or entry.value in world.overrides:
+        if not is_unknown or entry.override:
             return NEVER
         since = server.down_until + REPORT_MAX_AGE_S + self.detection_s(balancer, entry.server)
-        changed = max(world.override_changed.get(entry.value, LONG_AGO), entry.cordon_changed)
+        changed = max(entry.override_changed, entry.cordon_changed)
         return max(since + damping_s(server.failures), changed, entry.listed_changed)
 
     # ----------------------------------------------------------------------------------- one name
 
     def bounds(self, balancer: Balancer) -> Bounds:
         entries, name = list(balancer.entries.values()), balancer.name
-        usable = {entry.value: self._usable_from(balancer, entry) for entry in entries}
-        unusable = {entry.value: self._unusable_from(balancer, entry) for entry in entries}
+        usable = {entry.value: self.usable_from(balancer, entry) for entry in entries}
+        unusable = {entry.value: self.unusable_from(balancer, entry) for entry in entries}
         bounds = Bounds(usable_from=min(usable.values()))
         known = (min(usable[value], unusable[value]) for value in usable)
         bounds.certain_from = max((time for time in known if time < NEVER), default=LONG_AGO)
@@ -239,7 +239,7 @@ class Expectations:
         for entry in entries:
             value = entry.value
             since = max(unusable[value], enough_from)
-            if entry.priority and self.world.overrides.get(value) != "force-up":
+            if entry.priority and entry.override != "force-up":
                 since = min(since, max(preferred_from, enough_from))
             bounds.forbidden[value] = since
             if usable[value] == NEVER:
@@ -252,8 +252,7 @@ class Expectations:
 
     def _add_all_down_policy(self, balancer: Balancer, bounds: Bounds, down_from: float) -> None:
         if down_from == NEVER or any(
-            entry.value in self.world.overrides or entry.is_cordoned
-            for entry in balancer.entries.values()
+            entry.override or entry.is_cordoned for entry in balancer.entries.values()
         ):
             return
         if balancer.name.when_all_down == "fallback":

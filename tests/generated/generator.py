@@ -51,6 +51,7 @@ THEMES = {
     "failure": 3,
     "all_down": 1,
     "override": 2,
+    "maintenance": 5,
     "reload": 3,
     "restart": 3,
     "provider_outage": 3,
@@ -258,6 +259,42 @@ class _Generator:
         yield from self.random.choice([self.failure, self.reload, self.restart])(self.name())
         if self.chance(0.7):
             yield Step("clear", server, name.fqdn, action, self.pause_s())
+
+    def maintenance(self, name: Name) -> Iterator[Step]:
+        """Take a server out, and change its check or its listing before it is cleared."""
+        server, fqdn = self.server(name), name.fqdn
+        kind = self.pick({"drain": 8, "force-down": 2, "force-up": 1})
+        selects = {"": 4, "lb": 1.5, "url": 1, "port": 1}
+        if self.sites and kind != "force-up":
+            selects |= {"site": 2, "site-lb": 1}
+        select = self.pick(selects)
+        if self.chance(0.3):
+            yield Step("edit_check", server, fqdn, wait=self.pause_s())
+        yield Step("override", server, fqdn, kind, self.pause_s(), select=select)
+        if self.chance(0.6):
+            yield Step("drain_wait", server, fqdn, wait=self.pick({0: 2, 5: 1}), select=select)
+        for _ in range(self.random.randint(1, 2)):
+            match self.pick({"edit": 4, "remove": 4, "other": 3}):
+                case "edit":
+                    yield Step("edit_check", server, fqdn, wait=self.pick({1.1: 1, 25: 3}))
+                case "remove":
+                    yield Step("replace", server, fqdn, wait=self.pick({1.1: 1, 12: 2}))
+                    if self.chance(0.6):
+                        yield Step("restore", server, fqdn, self.pick({"": 1, "edited": 2}), 25)
+                case _:
+                    themes = [self.failure, self.reload, self.restart, self.others_down]
+                    yield from self.random.choice(themes)(name)
+        if self.chance(0.8):
+            yield Step("await_drain", wait=0)
+        if self.chance(0.3):
+            yield from self.others_down(name)
+        yield Step("clear", server, fqdn, kind, self.pause_s(), select=select)
+
+    def others_down(self, name: Name) -> Iterator[Step]:
+        """Fail each server that has no override, so that only a last resort is left."""
+        yield Step("fail_others", target=name.fqdn, wait=self.pick({12: 1, 50: 2}))
+        for server in [*name.servers, *name.standby][:5]:
+            yield Step("recover", server, wait=0)
 
     def reload(self, name: Name) -> Iterator[Step]:
         if any(one.later for one in self.names) and self.chance(0.5):

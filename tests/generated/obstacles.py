@@ -195,6 +195,6 @@ class Obstacles:
         has_recovered = any(
             one.value in published_at and world.servers[one.server].failures
             for one in healthy
-            if not (one.priority or one.value in world.override_changed)
+            if not (one.priority or one.override_changed > LONG_AGO)
         )
         return {one.value for one in healthy if one.priority and has_recovered}

@@ -183,7 +183,10 @@ class Oracle:
     def _is_urgent(self, copy: Copy, value: str) -> bool:
         """Return whether an address is failing or drained, so that its withdrawal goes first."""
         is_down = self.bounds[copy.name.fqdn].down.get(value, NEVER) < NEVER
-        return is_down or self.world.overrides.get(value) in ("drain", "force-down")
+        entries = copy.balancer.entries.values() if self.world.overrides else ()
+        return is_down or any(
+            one.value == value and one.override in ("drain", "force-down") for one in entries
+        )
 
     def times(self, copy: Copy, *, is_urgent: bool) -> WriteTimes:
         return self._times[copy.provider, is_urgent]

@@ -178,7 +178,11 @@ class Processes:
                     await stream.send_all(b"HTTP/1.1 %d -\r\nContent-Length: 2\r\n\r\nok" % status)
 
         hosts = (self.world.scenario.address(server), internal_address(server))
-        listeners = [one for host in hosts for one in await trio.open_tcp_listeners(80, host=host)]
+        edits = sum(step.action in ("edit_check", "restore") for step in self.world.scenario.steps)
+        places = [(port, host) for port in (80, *range(8001, 8001 + edits)) for host in hosts]
+        listeners = [
+            one for port, host in places for one in await trio.open_tcp_listeners(port, host=host)
+        ]
         with trio.CancelScope() as scope:
             task_status.started(scope)
             await trio.serve_listeners(respond, listeners)

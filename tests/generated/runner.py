@@ -9,6 +9,7 @@ from typing import Any, Protocol
 import trio
 
 from tests.generated.alert_oracle import Alert, AlertOracle
+from tests.generated.drain_steps import DrainSteps
 from tests.generated.obstacles import Obstacle
 from tests.generated.oracle import Oracle, Violation, listed
 from tests.generated.scenario import FOREIGN, HOSTED, Provider, Step
@@ -33,6 +34,7 @@ class Installation(Protocol):
     """dnslb's members and everything around them, which follows the `World`."""
 
     members: list[str]
+    nursery: trio.Nursery
     patience_s: float
     """How much longer than documented everything may take, because the machine may be busy."""
     on_write: OnWrite
@@ -64,6 +66,8 @@ async def exchange(stream: trio.abc.Stream, path: str, body: object) -> tuple[in
     )
     await stream.send_all(head.encode() + content)
     response = b"".join([data async for data in stream])
+    if not response:
+        raise ConnectionError("the connection was closed without a response")
     return int(response.split(None, 2)[1]), json.loads(response.partition(b"\r\n\r\n")[2])
 
 
@@ -76,7 +80,8 @@ class Runner:
         self.log = log
         self.oracle = Oracle(world, installation.served, installation.patience_s)
         self.alert_oracle = AlertOracle(self.oracle)
-        self.judges: list[Judge] = [self.oracle]
+        self.drains = DrainSteps(self)
+        self.judges: list[Judge] = [self.oracle, self.drains.oracle]
         self.running: list[str] = []
         self._alerts_due = 0.0
         self._term = 0
@@ -131,14 +136,14 @@ class Runner:
                 if self.world.now() > deadline:
                     raise
                 if self._critical and all(map(self.alert_oracle.awaits_read, self._critical)):
-                    await self._command("sync")
+                    await self.command("sync")
                 await self._perform(Step("approve", wait=3))
             else:
                 return
 
     async def _perform(self, step: Step) -> None:
         self.log(f"STEP {step}")
-        await getattr(self, f"_{step.action}")(step)
+        await (getattr(self, f"_{step.action}", None) or getattr(self.drains, step.action))(step)
         self.world.update_views()
         await self.installation.follow_world()
         self._judge_records()
@@ -184,6 +189,7 @@ class Runner:
         alerts = [one for status in statuses for one in status["attention"]]
         self._critical = [one for one in alerts if one["severity"] == "critical"]
         self.alert_oracle.judge(alerts)
+        self.drains.oracle.judge_alerts(alerts)
 
     async def _statuses(self) -> list[Any]:
         return [(await self.installation.request(one, "status"))[1] for one in self.running]
@@ -195,22 +201,29 @@ class Runner:
             (s["instance_id"] for s in await self._statuses() if s["role"] == "leader"), None
         )
 
-    async def _wait_until_ready(self) -> bool:
+    async def wait_until_ready(self) -> bool:
         """Wait as an operator would before a command; return False if dnslb is not running."""
         while self.oracle.is_running and self.world.now() < self.oracle.expected.ready_from + 2:
-            await trio.sleep(1)
-            await self._judge()
+            await self.tick()
         return self.oracle.is_running
 
-    async def _command(self, kind: str, *subjects: str) -> bool:
-        body = {"kind": kind, "subjects": subjects, "reason": "generated"}
+    async def tick(self) -> None:
+        """Let a second pass, and judge it."""
+        await trio.sleep(1)
+        await self._judge()
+
+    async def command(
+        self, kind: str, *subjects: str, excuses: tuple[str, ...] = (), **options: object
+    ) -> bool:
+        """Return whether a command succeeded. A refusal must contain one of ``excuses``."""
+        body = {"kind": kind, "subjects": subjects, "reason": "generated", **options}
         status, reply = await self.installation.request(self.running[-1], "commands", body)
-        self.log(f"{kind} {' '.join(subjects)}: {status} {reply}")
-        if status not in (200, 409):
-            raise Violation("command", f"{kind} returned {status}: {reply}")
+        self.log(f"{kind} {' '.join(subjects)} {options or ''}: {status} {reply}")
+        if status != 200 and not (status == 409 and any(one in str(reply) for one in excuses)):
+            raise Violation("command", f"{kind} {' '.join(subjects)} returned {status}: {reply}")
         return status == 200
 
-    async def _reload(self) -> None:
+    async def reload(self) -> None:
         await self.installation.follow_world()
         for member in (one for one in self.running if one != self.world.outdated_member):
             status, reply = await self.installation.request(member, "reload", {})
@@ -229,11 +242,14 @@ class Runner:
         self.world.set_state(step.server, "up")
 
     async def _grow(self, step: Step) -> None:
-        for name in self.world.scenario.names:
-            if name.fqdn not in self.world.balancers:
-                self.world.add(name)
-                self._note_file_change(name.fqdn)
-        await self._reload()
+        later = [one for one in self.world.scenario.names if one.fqdn not in self.world.balancers]
+        await self.drains.before_listing_changes(
+            *(s for one in later for s in (*one.servers, *one.standby))
+        )
+        for name in later:
+            self.world.add(name)
+            self._note_file_change(name.fqdn)
+        await self.reload()
 
     def _note_file_change(self, fqdn: str) -> None:
         if self.world.outdated_member:
@@ -244,6 +260,7 @@ class Runner:
         if (balancer := self.world.balancers.get(step.target)) is None:
             return
         old, new = balancer.entries.get(step.server), int(step.how or 0)
+        await self.drains.before_listing_changes(step.server, new)
         adds = new and new not in balancer.entries and len(balancer.entries) < 100
         others = [one for one in balancer.listed if one is not old and not one.priority]
         if (
@@ -256,12 +273,12 @@ class Runner:
             self.world.set_listed(balancer, new, 0)
         if balancer.name.source in ("static", "table", "cname"):
             self._note_file_change(step.target)
-            await self._reload()
+            await self.reload()
 
     async def _hold_back(self, step: Step) -> None:
         """Leave a follower's file unchanged until the step ``roll_out``."""
         if len(self.running) > 2 and not self.world.outdated_member:
-            await self._wait_until_ready()
+            await self.wait_until_ready()
             leader = await self._leader()
             followers = [member for member in self.running if member != leader]
             self.world.outdated_member = followers[step.server % 2] if leader else ""
@@ -271,7 +288,7 @@ class Runner:
             self.world.outdated_member, self.world.outdated_names = "", set()
             self.oracle.is_leader_outdated = False
             self.oracle.expected.on_agents_reconnect()
-            await self._reload()
+            await self.reload()
 
     # ----------------------------------------------------------------------------------- agents
 
@@ -293,40 +310,7 @@ class Runner:
             world.stopped_agents -= stopped
             self.oracle.expected.on_agents_reconnect()
 
-    # -------------------------------------------------------------------------------- overrides
-
-    async def _override(self, step: Step) -> None:
-        balancer = self.world.balancers.get(step.target)
-        entry = balancer and balancer.entries.get(step.server)
-        if entry is None or not await self._wait_until_ready():
-            return
-        if step.how == "cordon":
-            entry.is_cordoned, entry.cordon_changed = True, self.world.now()
-        elif step.how == "pause":
-            balancer.is_paused = await self._command("pause", step.target) or balancer.is_paused
-        elif entry.value not in self.world.overrides:
-            self.world.set_override(entry.value, step.how)
-            if not await self._command(step.how, entry.value):
-                self.world.set_override(entry.value, "")
-
-    async def _clear(self, step: Step) -> None:
-        balancer = self.world.balancers.get(step.target)
-        entry = balancer and balancer.entries.get(step.server)
-        if entry is None or not await self._wait_until_ready():
-            return
-        if entry.is_cordoned:
-            entry.is_cordoned, entry.cordon_changed = False, self.world.now()
-        if balancer.is_paused:
-            balancer.is_paused = not await self._command("resume", step.target)
-        if entry.value in self.world.overrides:
-            self.world.set_override(entry.value, "")
-            await self._command("clear", entry.value)
-
-    async def _clear_all(self, step: Step) -> None:
-        for fqdn, balancer in self.world.balancers.items():
-            for server, entry in balancer.entries.items():
-                if entry.is_cordoned or balancer.is_paused or entry.value in self.world.overrides:
-                    await self._clear(Step("clear", server, fqdn))
+    # ----------------------------------------------------------------------------- held changes
 
     async def _approve(self, step: Step) -> None:
         if not self.running:
@@ -334,10 +318,13 @@ class Runner:
         held = await self._held_changes()
         ids = list(dict.fromkeys(id_ for id_, _, _ in held))
         for first in range(0, len(ids), 100):
-            if await self._command("approve", *ids[first : first + 100]):
+            batch = ids[first : first + 100]
+            if await self.command("approve", *batch, excuses=("no held change has the id",)):
                 for id_, copy, withdrawn in held:
-                    if id_ in ids[first : first + 100]:
+                    if id_ in batch:
                         self.oracle.on_approved(copy, withdrawn)
+            elif {id_ for id_, _, _ in await self._held_changes()}.issuperset(batch):
+                raise Violation("command", f"approve was refused, although {batch} are held")
 
     async def _held_changes(self) -> list[tuple[str, Copy, set[str]]]:
         """Return the ID, the name and the withdrawn addresses of each held change."""
@@ -367,7 +354,7 @@ class Runner:
         """Stop one member, or isolate it from the others. A cluster keeps its quorum."""
         is_cluster = len(self.installation.members) > 1
         if is_cluster:
-            await self._wait_until_ready()
+            await self.wait_until_ready()
         leader = await self._leader()
         if leader is None or len(self.running) < len(self.installation.members):
             return
@@ -393,7 +380,7 @@ class Runner:
 
     async def _transfer(self, step: Step) -> None:
         """Transfer leadership: to the outdated member if that is the target, or else to any."""
-        is_ready = step.how == "at-once" or await self._wait_until_ready()
+        is_ready = step.how == "at-once" or await self.wait_until_ready()
         if len(self.running) > 1 and is_ready:
             self.oracle.on_leader_change()
             outdated = self.world.outdated_member
@@ -439,7 +426,7 @@ class Runner:
         """Cut the leader off from a provider."""
         if self._provider(step).kind == "file" or len(self.running) < 3:
             return
-        await self._wait_until_ready()
+        await self.wait_until_ready()
         if (leader := await self._leader()) is not None:
             self._faults(step).cut, self._faults(step).cut_member = step.how, leader
             self.oracle.needs_handover.add(self._provider(step))
@@ -469,5 +456,5 @@ class Runner:
         self.oracle.on_edit(copy, before, after)
 
     async def _sync(self, step: Step) -> None:
-        if await self._wait_until_ready() and await self._command("sync"):
+        if await self.wait_until_ready() and await self.command("sync"):
             self.oracle.on_sync()

@@ -74,7 +74,7 @@ class Name(_Terse):
 
 @dataclass(frozen=True, repr=False)
 class Step(_Terse):
-    """One event. `Runner` has a method for each action; a step that does not apply is skipped."""
+    """One event. `Runner` or `DrainSteps` performs it; a step that does not apply is skipped."""
 
     action: str
     server: int = 0
@@ -85,6 +85,8 @@ class Step(_Terse):
     """The seconds until the next step; None waits until the oracle has nothing left to wait for."""
     provider: int = 0
     """The index of the provider that a fault or an edit applies to."""
+    select: str = ""
+    """How a command names its endpoints: by address (""), lb, url, port, site or site-lb."""
 
 
 @dataclass(frozen=True, repr=False)

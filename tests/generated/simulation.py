@@ -117,7 +117,8 @@ class Simulation(trio.abc.HostnameResolver):
                     )
                 elif entry.is_listed and balancer.name.source == "srv":
                     service = config_files.service_name(balancer)
-                    records.append((service, "SRV", f"{entry.priority} 0 80 {host}."))
+                    port = config_files.check_port(entry)
+                    records.append((service, "SRV", f"{entry.priority} 0 {port} {host}."))
         rrsets = {key: one for key, one in self._hosts.rrsets.items() if key[0] == HOSTS_ZONE}
         for name, rtype, value in records:
             rrsets[name, rtype] = (5, rrsets.get((name, rtype), (0, frozenset()))[1] | {value})

@@ -22,7 +22,7 @@ from tests.generated.scenario import parse
 HERE = Path(__file__).parent
 DEFAULT_SEEDS, LONG_SEEDS = range(1, 41), range(41, 121)
 SEEDS_PER_TEST = 20
-ORACLE = ("oracle", "alert_oracle", "expectations", "obstacles", "write_times")
+ORACLE = ("oracle", "alert_oracle", "expectations", "obstacles", "write_times", "drain_oracle")
 
 
 def parts(seeds: range) -> list[str]:
@@ -81,7 +81,9 @@ def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
     assert not [text for text in cited if not any(row.startswith(text) for row in rows)]
 
 
-@pytest.mark.parametrize("module", ["scenario", "generator", "world", "runner", *ORACLE])
+@pytest.mark.parametrize(
+    "module", ["scenario", "generator", "world", "runner", "drain_steps", "overrides", *ORACLE]
+)
 def test_oracle_and_generator_share_no_code_with_the_product(module: str):
     nodes = list(ast.walk(ast.parse((HERE / f"{module}.py").read_text())))
     imported = [node.module for node in nodes if isinstance(node, ast.ImportFrom)]

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache
 
+from tests.generated.overrides import Override
 from tests.generated.scenario import ANCHOR, BARE_CHECKS, HTTP_CHECKS, Name, Provider, Scenario
 
 LONG_AGO, NEVER = -math.inf, math.inf
@@ -46,6 +47,13 @@ class Entry:
     listed_changed: float = LONG_AGO
     is_cordoned: bool = False
     cordon_changed: float = LONG_AGO
+    override: str = ""
+    """drain, force-down, force-up or ""; see `World.override_of`."""
+    override_changed: float = LONG_AGO
+    revision: int = 0
+    """0 for the usual check; otherwise the number in its edited path or port."""
+    check_changed: float = LONG_AGO
+    """When dnslb certainly has the latest edit of the check."""
     has_passed: bool = False
     """Whether dnslb has certainly seen it pass; until then, a bare address is unknown, not down."""
 
@@ -127,9 +135,8 @@ class World:
         """The member whose file a rollout has not reached yet."""
         self.outdated_names: set[str] = set()
         """The names that this member lacks, or has with other endpoints."""
-        # The drain, force-down or force-up of each address or CNAME target, and when it changed.
-        self.overrides: dict[str, str] = {}
-        self.override_changed: dict[str, float] = {}
+        self.overrides: dict[str, Override] = {}
+        """The active drains and forces, by `Override.target`."""
         for name in scenario.names:
             if not name.later:
                 self.add(name)
@@ -143,6 +150,8 @@ class World:
         for provider in providers:
             key = f"{name.fqdn}@{provider.name}" if providers[1:] else name.fqdn
             self.copies[name.fqdn, provider] = Copy(balancer, provider, key)
+        if self.overrides:
+            self.update_overrides()
 
     def _entry(self, name: Name, server: int, priority: int) -> Entry:
         scenario = self.scenario
@@ -156,13 +165,33 @@ class World:
         entry.is_listed, entry.listed_changed = priority is not None, self.now()
         if priority is not None:
             entry.has_passed = entry.is_cordoned = False
+        self.update_overrides()
 
-    def set_override(self, value: str, kind: str) -> None:
-        self.override_changed[value] = self.now()
-        if kind:
-            self.overrides[value] = kind
+    def set_override(self, target: str, override: Override | None) -> None:
+        if override is None:
+            del self.overrides[target]
         else:
-            self.overrides.pop(value, None)
+            self.overrides[target] = override
+        self.update_overrides()
+
+    def override_of(self, balancer: Balancer, entry: Entry) -> Override | None:
+        """Return the override in effect for an entry: its own, or else its site's."""
+        found = (self.overrides.get(target) for target in (entry.value, f"site:{entry.site}"))
+        return next((one for one in found if one and one.covers(balancer, entry)), None)
+
+    def update_overrides(self) -> None:
+        """Apply a change of the overrides or of the endpoints to `Entry.override`."""
+        listed = set()
+        for fqdn, balancer in self.balancers.items():
+            listed.update(entry.value for entry in balancer.listed)
+            for entry in balancer.entries.values():
+                override = self.override_of(balancer, entry)
+                if (kind := override.kind if override else "") != entry.override:
+                    entry.override, entry.override_changed = kind, self.now()
+                if override and not entry.is_listed:
+                    override.left.add(fqdn)
+        for target, override in self.overrides.items():
+            override.has_lapsed |= target not in listed
 
     # -------------------------------------------------------------------------------------- votes
 

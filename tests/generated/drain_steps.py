@@ -1,0 +1,228 @@
+"""The steps that issue and clear overrides, and that change the endpoints under them."""
+
+from __future__ import annotations
+
+from itertools import count
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from tests.generated import config_files
+from tests.generated.drain_oracle import WAIT_TIMEOUT_S, DrainOracle, Wait
+from tests.generated.expectations import SOURCE_LAG_S
+from tests.generated.oracle import Violation
+from tests.generated.overrides import Override
+from tests.generated.scenario import Step
+from tests.generated.world import Balancer, Entry
+
+if TYPE_CHECKING:
+    from tests.generated.runner import Runner
+
+IN_CONFIGURATION = ("static", "table", "cname")
+EDITABLE = (*IN_CONFIGURATION, "file", "srv")
+"""The sources that give each endpoint a check of its own."""
+
+
+class DrainSteps:
+    """Each public method that takes a `Step` performs the action with its name."""
+
+    def __init__(self, runner: Runner) -> None:
+        self._runner, self._world = runner, runner.world
+        self.oracle = DrainOracle(runner.oracle, runner.installation.ttls)
+        self._revisions = count(1)
+
+    def _find(self, step: Step) -> tuple[Balancer, Entry] | None:
+        balancer = self._world.balancers.get(step.target)
+        entry = balancer and balancer.entries.get(step.server)
+        return entry and (balancer, entry)
+
+    def _entries(self, server: int) -> list[tuple[Balancer, Entry]]:
+        balancers = self._world.balancers.values()
+        return [(one, one.entries[server]) for one in balancers if server in one.entries]
+
+    def _known_from(self, balancer: Balancer, entry: Entry) -> float:
+        """Return when dnslb has certainly discovered an entry, with its current check."""
+        if (lag_s := SOURCE_LAG_S.get(balancer.name.source)) is None:
+            return entry.listed_changed
+        ready_from = self._runner.oracle.expected.ready_from
+        return max(entry.listed_changed, balancer.added, ready_from) + lag_s
+
+    async def _wait_until_known(self, server: int) -> None:
+        while self._runner.running and any(
+            self._known_from(*one) > self._world.now() for one in self._entries(server)
+        ):
+            await self._runner.tick()
+
+    # ---------------------------------------------------------------------------------- overrides
+
+    async def override(self, step: Step) -> None:
+        if not (found := self._find(step)) or not await self._runner.wait_until_ready():
+            return
+        balancer, entry = found
+        if step.how == "cordon":
+            entry.is_cordoned, entry.cordon_changed = True, self._world.now()
+        elif step.how == "pause":
+            await self._runner.command("pause", step.target)
+            balancer.is_paused = True
+        elif _target(step, entry) not in self._world.overrides:
+            if step.select or step.how == "force-up":
+                # Only the drain of a whole address also covers what dnslb discovers later.
+                await self._wait_until_known(step.server)
+            if entry.is_listed or not (step.select or step.how == "force-up"):
+                await self._issue(self._build(step, balancer, entry))
+
+    def _build(self, step: Step, balancer: Balancer, entry: Entry) -> Override:
+        subject = target = _target(step, entry)
+        lb = step.target if step.select.endswith("lb") else ""
+        if step.select in ("url", "port") and _has_own_check(balancer):
+            subject = config_files.check_url(balancer, entry)
+            if step.select == "port" and balancer.name.source == "file" and entry.revision:
+                subject = subject.partition("://")[2]
+            # Other names may have the same check, or detect it. An edited one is unique.
+            if balancer.name.source == "cname" or (
+                not entry.revision and len(self._entries(entry.server)) > 1
+            ):
+                lb = step.target
+        revisions = {
+            one.name.fqdn: each.revision
+            for one, each in self._entries(entry.server)
+            if each.is_listed and each.value == entry.value
+            if self._known_from(one, each) <= self._world.now()
+            if one is balancer or (subject == target and not lb)
+        }
+        return Override(step.how, target, subject, lb, revisions)
+
+    async def _issue(self, override: Override) -> None:
+        excuses = () if override.revisions else ("no endpoint matches",)
+        if self.oracle.may_refuse(override):
+            excuses += ("would leave", "min-published")
+        must_refuse = self.oracle.must_refuse(override)
+        self._world.set_override(override.target, override)
+        lb = {"lb": override.lb} if override.lb else {}
+        if not await self._runner.command(override.kind, override.subject, excuses=excuses, **lb):
+            self._world.set_override(override.target, None)
+        elif must_refuse:
+            raise Violation("command", f"{override.subject} was drained as the last healthy one")
+        override.acknowledged = self._world.now()
+
+    async def clear(self, step: Step) -> None:
+        if not (found := self._find(step)) or not await self._runner.wait_until_ready():
+            return
+        balancer, entry = found
+        if entry.is_cordoned:
+            entry.is_cordoned, entry.cordon_changed = False, self._world.now()
+        if balancer.is_paused:
+            balancer.is_paused = False
+            await self._runner.command("resume", step.target)
+        if override := self._world.overrides.get(_target(step, entry)):
+            await self._end(override)
+
+    async def _end(self, override: Override) -> None:
+        """Clear an override with the words that set it, even if its check is gone."""
+        self._world.set_override(override.target, None)
+        lb = {"lb": override.lb} if override.lb else {}
+        await self._runner.command("clear", override.subject, **lb)
+
+    async def clear_all(self, step: Step) -> None:
+        for fqdn, balancer in self._world.balancers.items():
+            for server, entry in balancer.entries.items():
+                if entry.is_cordoned or balancer.is_paused:
+                    await self.clear(Step("clear", server, fqdn))
+        if not self._world.overrides or not await self._runner.wait_until_ready():
+            return
+        for override in list(self._world.overrides.values()):
+            await self._end(override)
+        await self.await_drain(step)
+        await self._runner.tick()
+        _, left = await self._runner.installation.request(self._runner.running[-1], "overrides")
+        if left := [one for one in left if one["kind"] in ("drain", "force-down", "force-up")]:
+            raise Violation("command", f"after every clear, these overrides are left: {left}")
+
+    # -------------------------------------------------------------------------------------- waits
+
+    async def drain_wait(self, step: Step) -> None:
+        """Repeat a drain with ``--wait``, which runs beside the following steps."""
+        found = self._find(step)
+        override = found and self._world.overrides.get(_target(step, found[1]))
+        if not override or override.kind != "drain" or not await self._runner.wait_until_ready():
+            return
+        if override.is_site and not found[1].is_listed:
+            return
+        body = {"kind": "drain", "subjects": [override.subject], "reason": "generated"}
+        body |= {"wait": True, "timeout": WAIT_TIMEOUT_S, "lb": override.lb or None}
+        wait = self.oracle.begin_wait(override)
+        self._runner.installation.nursery.start_soon(self._run_wait, wait, body)
+        await self._runner.tick()
+
+    async def _run_wait(self, wait: Wait, body: dict[str, Any]) -> None:
+        runner = self._runner
+        try:
+            status, reply = await runner.installation.request(runner.running[-1], "commands", body)
+        except (ConnectionError, trio.BrokenResourceError) as error:
+            status, reply = None, repr(error)
+        runner.log(f"drain {wait.override.subject} --wait: {status} {reply}")
+        try:
+            self.oracle.end_wait(wait, status, reply)
+        except Violation as violation:
+            self.oracle.violation = violation
+
+    async def await_drain(self, step: Step) -> None:
+        while self.oracle.waits:
+            if self._world.now() > self.oracle.waits[0].began + WAIT_TIMEOUT_S + 10:
+                raise Violation("command", "drain --wait did not end at its timeout")
+            await self._runner.tick()
+
+    # ---------------------------------------------------------------------------------- endpoints
+
+    async def before_listing_changes(self, *servers: int) -> None:
+        """Rule out the cases in which timing decides whether a later name inherits an override."""
+        for server in servers:
+            for value in dict.fromkeys(entry.value for _, entry in self._entries(server)):
+                if (override := self._world.overrides.get(value)) and override.is_unlimited:
+                    await self._wait_until_known(server)
+                    if override.has_lapsed and await self._runner.wait_until_ready():
+                        await self._end(override)
+
+    async def edit_check(self, step: Step) -> None:
+        """Change the path or the port of a check, in the configuration or in the source."""
+        if (found := self._find(step)) and found[1].is_listed and self._edit(*found):
+            await self._apply(found[0])
+
+    def _edit(self, balancer: Balancer, entry: Entry) -> bool:
+        if not _has_own_check(balancer, EDITABLE) or self._world.outdated_member:
+            return False
+        entry.revision, entry.listed_changed = next(self._revisions), self._world.now()
+        entry.check_changed = self._known_from(balancer, entry)
+        self._world.update_overrides()
+        return True
+
+    async def restore(self, step: Step) -> None:
+        """List a removed endpoint again, with another check if ``step.how`` is "edited"."""
+        if not (found := self._find(step)) or found[1].is_listed or self._world.outdated_member:
+            return
+        balancer, entry = found
+        override = self._world.overrides.get(entry.value)
+        if override is None or step.target in override.revisions:
+            self._world.set_listed(balancer, entry.server, entry.priority)
+            if step.how == "edited":
+                self._edit(balancer, entry)
+            await self._apply(balancer)
+
+    async def fail_others(self, step: Step) -> None:
+        balancer = self._world.balancers.get(step.target)
+        for entry in balancer.listed[:5] if balancer else ():
+            if not entry.override:
+                self._world.set_state(entry.server, "refused")
+
+    async def _apply(self, balancer: Balancer) -> None:
+        if balancer.name.source in IN_CONFIGURATION:
+            await self._runner.reload()
+
+
+def _target(step: Step, entry: Entry) -> str:
+    return f"site:{entry.site}" if step.select.startswith("site") and entry.site else entry.value
+
+
+def _has_own_check(balancer: Balancer, sources: tuple[str, ...] = EDITABLE[:-1]) -> bool:
+    name = balancer.name
+    return name.source in sources and not balancer.is_bare and name.check not in ("exec", "none")
