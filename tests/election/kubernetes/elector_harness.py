@@ -60,7 +60,9 @@ class Board:
         self.steps: dict[str, str] = {}
         self.ever: list[str] = []
 
-    def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
+    def put(
+        self, severity: str, kind: str, subject: str, sentence: str, next_step: str, facts=None
+    ) -> None:
         self.rows[kind] = (severity, sentence)
         self.steps[kind] = next_step
         self.ever.append(kind)

@@ -25,7 +25,7 @@ class Alerts:
     raised: list[tuple[Severity, str]] = field(default_factory=list)
 
     def put(
-        self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str
+        self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str, facts=None
     ) -> None:
         self.rows[kind] = (severity, sentence)
         self.steps[kind] = next_step
