@@ -219,11 +219,25 @@ def empty_name(draft: ZoneDraft, different: Differences) -> Differences:
     """Never delete the last addresses of a name, unless ``when-all-down = "none"`` asks for it."""
     allowed = []
     for d in different:
-        if d.wanted or d.kept or draft.reason_to_delete(d, different):
+        if d.wanted or d.kept:
             allowed.append(d)
-        else:
+        elif not draft.reason_to_delete(d, different):
             draft.plan.problems.append(reasons.WouldEmpty(d.key))
+        elif not _is_other_family_being_deleted(draft, d):
+            allowed.append(d)
     return allowed
+
+
+def _is_other_family_being_deleted(draft: ZoneDraft, d: RRsetDifference) -> bool:
+    """Return whether a write in flight deletes the RRset on which the deletion of ``d`` relies.
+
+    The name is planned again when that write ends, and then gets that RRset back first.
+    """
+    return d.balancer.desired.rule != "none" and any(
+        change.after is None and change.key.name == d.key.name and change.key != d.key
+        for plan in draft.zone.outstanding.values()
+        for change in plan.changes
+    )
 
 
 def pause(draft: ZoneDraft, different: Differences) -> Differences:
