@@ -47,7 +47,10 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
     rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
     published = sum(len(rrset.values) for rrset in rrsets if rrset)
     share = lb.policy.max_withdraw
-    if lb.sources and d.unconfigured and len(d.balancer.desired.addresses) < published / 2:
+    # No source has dropped an address that another tool added.
+    foreign = d.unconfigured.difference(*d.owned.possible_values) if d.owned else frozenset()
+    has_shrunk = len(d.balancer.desired.addresses) < (published - len(foreign)) / 2
+    if lb.sources and d.unconfigured - foreign and has_shrunk:
         # A discovery source that drops more than half of its addresses may be faulty, and the
         # servers may all be healthy.
         share = min(share, 0.5)

@@ -191,6 +191,14 @@ def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
     assert (world.dns(WWW), world.dns(WWW, "AAAA"), world.held()) == ((C,), (), [])
 
 
+def test_address_that_another_tool_added_is_not_a_list_that_shrinks() -> None:
+    """Rule 4.4 of `safety.md`."""
+    world = publishing(A, B)
+    world.publish(WWW, A, B, *(f"203.0.113.{number}" for number in range(4)))
+    assert world.command("sync").ok
+    assert (world.dns(WWW), world.held()) == ((A, B), [])
+
+
 def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
     """Rule 3.11 of `safety.md`."""
     made = settings(following(A), digest="same")
