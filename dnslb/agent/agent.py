@@ -31,7 +31,13 @@ from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Source
-from dnslb.sources.receiver.codec import ANEW, FetchedMonitorList, read_monitors, write_statuses
+from dnslb.sources.receiver.codec import (
+    ANEW,
+    SEND_REPORT,
+    FetchedMonitorList,
+    read_monitors,
+    write_statuses,
+)
 
 NEVER = math.inf
 BACKOFF = Backoff(first_s=0.5, max_s=10.0)
@@ -137,6 +143,11 @@ class UpstreamSession:
         monitors = self.announced.monitors.monitors
         index = dict(zip(self.announced.ids, self.announced.entries, strict=False))
         return [monitors[i] for id_ in ids if (i := index.get(id_)) is not None]
+
+    def on_upstream_restarted(self) -> None:
+        """Make the monitor list and the votes due, because the upstream has lost our report."""
+        if self._posted is not None:
+            self._posted, self.sync_at_mono = None, 0.0
 
     def has_unposted_results(self, report: Report | None) -> bool:
         """Return whether ``report`` contains results that have not been posted to this upstream."""
@@ -546,7 +557,8 @@ class HealthAgent:
     async def _poll_recheck_requests(self, link: UpstreamSession) -> None:
         """Long-poll the upstream for monitors that other agents see failing, and recheck them.
 
-        This only speeds up detection; if it fails, the regular checks still find the outage.
+        This only speeds up detection, and the first report after the upstream has restarted. If
+        it fails, the regular checks and reports still do both.
         """
         await link.shares_doubts.wait()
         listener, failures = link.upstream.new_long_poll_client(), 0
@@ -560,6 +572,9 @@ class HealthAgent:
                     await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
                     continue
                 failures = 0
+                if SEND_REPORT in ids:
+                    link.on_upstream_restarted()
+                    self._newest.set(self._newest.value)  # Wakes `_serve`.
                 self._doubt(link.monitors_by_ids(ids))
                 anew = [id_.removeprefix(ANEW) for id_ in ids if id_.startswith(ANEW)]
                 self._recheck(link.monitors_by_ids(anew))

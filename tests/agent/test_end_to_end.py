@@ -195,6 +195,31 @@ async def test_endpoint_restored_by_operator_is_rechecked_immediately(
     nursery.cancel_scope.cancel()
 
 
+async def test_unchanged_votes_reach_a_restarted_receiver_before_the_keep_alive(
+    stage: Stage, nursery: trio.Nursery
+) -> None:
+    with trio.fail_after(PATIENCE_S):
+        async with endpoint() as server:
+            monitors, port = Watchable(MonitorList((server.monitor(),))), 0
+            for _ in range(2):
+                stage.reports.clear()
+                receiver = stage.receiver(port=port)
+                await receiver.open()
+                if not port:
+                    port = receiver.port
+                    url = f"https://127.0.0.1:{port}/"
+                    nursery.start_soon(
+                        stage.agent(url, keep_alive_s=3600, sync_interval_s=3600).run
+                    )
+                async with trio.open_nursery() as process:
+                    process.start_soon(receiver.run, stage.deliver, monitors)
+                    assert (await stage.wait_votes(UP)).complete
+                    await trio.sleep(0.2)  # Lets the response arrive, so that no retry posts again.
+                    process.cancel_scope.cancel()
+                await receiver.aclose()
+    nursery.cancel_scope.cancel()
+
+
 async def test_go_healthd_receives_reports_in_legacy_format(
     stage: Stage, nursery: trio.Nursery
 ) -> None:

@@ -155,4 +155,34 @@ PAST_BUGS = {
         ),
         slow=(2, 7),
     ),
+    "two deletions in a row empty a name with both address families": Scenario(
+        1,
+        www(1, 2),
+        (START, fail(2, wait=3.7), Step("recover", 2, wait=0), fail(1)),
+        "exec",
+        ipv6=(2,),
+        call_s=1,
+    ),
+    "an address from another tool counts as a source that shrinks": Scenario(
+        58,
+        www(1, 2, source="host"),
+        (
+            START,
+            Step("sync"),
+            Step("edit", 1, WWW, "foreign", 0),
+            Step("fail", 2, how="timeout", wait=15),
+        ),
+        "cloudflare",
+    ),
+    "standalone agents do not report to a restarted instance": Scenario(
+        1,
+        www(1, 2),
+        (
+            Step("start", wait=20),
+            fail(2, wait=3),
+            Step("stop", how="term", wait=0),
+            Step("start", wait=30),
+        ),
+        agents=2,
+    ),
 }

@@ -40,6 +40,11 @@ ANEW = "anew:"
 
 Agents of older releases ignore it as an unknown id.
 """
+SEND_REPORT = "send-report"
+"""The entry in a long poll response by which a receiver without a report requests one.
+
+Agents of older releases ignore it as an unknown id.
+"""
 DOUBTS_HEADER = "x-agent-doubts"
 """The header on the monitor list by which a receiver announces support for `DOUBTS_TYPE`."""
 REASONS_HEADER = "x-agent-reasons"

@@ -42,6 +42,7 @@ from dnslb.sources.receiver.codec import (
     DOUBTS_WAIT_S,
     MONITORS_TYPE,
     REASONS_HEADER,
+    SEND_REPORT,
     Matcher,
     WireMonitors,
     encode_recheck_ids,
@@ -176,6 +177,8 @@ class AgentPostHandler:
         self.fetched: WireMonitors | None = None
         """The list that this agent last fetched in the legacy format."""
         self.doubts = RecheckQueue()
+        self.must_request_report = True
+        """True until the agent has posted to this process, or has been asked to."""
         self._posts = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
         self._deliver = deliver
         self._clock = clock
@@ -412,12 +415,13 @@ class HealthdReceiver:
             self._handlers_by_agent[name] = posts
         if request.method == "GET":
             if _accepts(request, DOUBTS_TYPE):
-                return await self._handle_recheck_poll(request, posts.doubts)
+                return await self._handle_recheck_poll(request, posts)
             return self._serve_monitor_list(request, posts)
         if not 1 <= len(request.body) <= BODY_BYTES_MAX:
             sentence = f"Expected a body of 1 to {BODY_BYTES_MAX} bytes."
             raise self._refusal("length", 400, sentence)
         rich = _media_type(request.headers.get("content-type", "")) == MONITORS_TYPE
+        posts.must_request_report = False
         await self._add_post(posts, Post(request.body, rich, arrived))
         return Response()
 
@@ -466,8 +470,10 @@ class HealthdReceiver:
         self._refused.accepted(name, request.peer.limit_key)
         return name
 
-    async def _handle_recheck_poll(self, request: ServerRequest, doubts: RecheckQueue) -> Response:
-        if not doubts.polls.take(self._clock.now().mono):
+    async def _handle_recheck_poll(
+        self, request: ServerRequest, posts: AgentPostHandler
+    ) -> Response:
+        if not posts.doubts.polls.take(self._clock.now().mono):
             retry = (("retry-after", "1"),)
             raise self._refusal(
                 "too_fast",
@@ -475,7 +481,12 @@ class HealthdReceiver:
                 "This agent polls the list of endpoints to recheck too often; retry later.",
                 retry,
             )
-        ids = await doubts.wait(request.closing, self._clock)
+        if posts.must_request_report:
+            # After a restart, an agent whose votes do not change would stay unheard until its next
+            # keep-alive, and nothing could fail over meanwhile.
+            posts.must_request_report = False
+            posts.doubts.add([SEND_REPORT], self._clock.now().mono)
+        ids = await posts.doubts.wait(request.closing, self._clock)
         return Response(body=encode_recheck_ids(ids), content_type=DOUBTS_TYPE)
 
     def _serve_monitor_list(self, request: ServerRequest, posts: AgentPostHandler) -> Response:

@@ -22,6 +22,7 @@ from dnslb.sources.receiver.codec import (
     DOUBTS_MAX,
     DOUBTS_TYPE,
     MONITORS_TYPE,
+    SEND_REPORT,
 )
 from dnslb.sources.receiver.receiver import (
     LIMITS,
@@ -74,11 +75,19 @@ async def test_agent_receives_failures_seen_by_other_agents(stage: Stage) -> Non
     async with stage.client() as client:
         lists = await client.get("", headers={"Accept": MONITORS_TYPE})
         assert DOUBTS_HEADER in lists.headers
+        await client.post("", json=[])
         stage.receiver.recheck_if_up([SIX], "fra-1")
         stage.receiver.recheck_if_up([HTTP, TCP], "ams-1.example.org")
         answer = await client.get("", headers={"Accept": DOUBTS_TYPE})
     assert answer.headers["content-type"] == DOUBTS_TYPE
     assert answer.json() == [HTTP.id, TCP.id]
+
+
+async def test_agent_that_has_not_posted_is_asked_for_a_report_once(stage: Stage) -> None:
+    async with stage.client() as client:
+        assert (await client.get("", headers={"Accept": DOUBTS_TYPE})).json() == [SEND_REPORT]
+        stage.receiver.recheck_if_up([HTTP], "ams-1.example.org")
+        assert (await client.get("", headers={"Accept": DOUBTS_TYPE})).json() == [HTTP.id]
 
 
 async def test_newer_recheck_poll_supersedes_older(stage: Stage) -> None:
