@@ -27,7 +27,8 @@ def _view(agents: AgentTracker, name: str, agent: AgentState) -> AgentView:
         skew_s=agent.skew_s,
         sentence=describe_agent(name, agent),
         votes=agents.votes_of(agent) if agent.fresh else b"",
-        is_disregarded=agent.is_isolated or abs(agent.skew_s or 0.0) > SKEW_S_MAX,
+        is_disregarded=agent.report is not None
+        and (agent.is_isolated or abs(agent.skew_s or 0.0) > SKEW_S_MAX),
     )
 
 

@@ -68,6 +68,16 @@ def test_alerts_advise_checking_the_anchors_when_no_agent_reaches_one(world) -> 
             assert row.sentence.startswith("0 of 3 agents reach an anchor (quorum 2)")
 
 
+def test_agents_that_never_reported_are_not_said_to_miss_the_anchors() -> None:
+    anchors = (Monitor.from_url(f"tcp://{ANCHORS[0]}:53"),)
+    world = World(settings(balancer("www.example.org", *ENDPOINTS), anchors=anchors)).start()
+    world.vote("a1", "up")
+    world.wait(20)
+    (alert,) = (row for row in world.status.attention if row.kind == "no-quorum-of-agents")
+    assert alert.sentence.startswith("1 of 3 agents reporting")
+    assert alert.next.startswith("start the missing agents (a2, a3)")
+
+
 def test_alerts_name_the_sysctl_when_no_agent_reaches_a_ping_anchor() -> None:
     anchors = (Monitor.from_url(f"ping://{ANCHORS[0]}"),)
     world = World(settings(balancer("www.example.org", *ENDPOINTS), anchors=anchors)).start()
