@@ -145,8 +145,9 @@ class _Generator:
             template, zone = self.random.choice(templates), zones[number % zone_count]
             in_subzone = self.leftover.endswith("subzone") and zone == "example.org" and number < 4
             if self.leftover == "private-subzone":
-                # Only a record with the name's endpoints shows that the public zone is meant.
+                # Only a record with the configured addresses shows that the public zone is meant.
                 in_subzone &= number < count and template.existing == "same"
+                in_subzone &= template.source in ("static", "table", "cname")
             name = replace(template, label=f"n{number}{'.eu' if in_subzone else ''}", zone=zone)
             if number >= count:
                 name = replace(name, later=True, existing="none")

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, Bounds, Expectations
 from tests.generated.obstacles import Obstacle, Obstacles
-from tests.generated.scenario import Provider, record_type
+from tests.generated.scenario import HOSTED, Provider, record_type
 from tests.generated.world import LONG_AGO, NEVER, Copy, World
 from tests.generated.write_times import Backlog, WriteTimes, write_times
 
@@ -27,8 +27,10 @@ PRIMARY_WAIT_S = 10
 """A new name waits this long for a source that may provide a primary (rule 3.3)."""
 REFUSED_ADDITION_S = 30
 """A first publication backs off after one refusal. Row: "the provider refuses"."""
-RESTORED_S, ZONE_READ_S = 22, 310
-"""When dnslb notices that another tool has restored a failed address, and any other edit."""
+RESTORED_S = 22
+"""Row: "another tool puts a withdrawn address back"."""
+ZONE_READ_S = 310
+"""Any other edit is noticed at the next ``zone-sync-interval-download``."""
 
 Served = Callable[[str, Provider], tuple[set[str], set[str]]]
 """Returns what a provider's primary and secondary name server return for a name."""
@@ -136,8 +138,13 @@ class Oracle:
         """Note that another tool has changed a name's records."""
         now, down = self.world.now(), self.bounds[copy.name.fqdn].down
         is_restored = any(down.get(value, NEVER) < now for value in after - before)
-        noticed = now + (RESTORED_S if is_restored else ZONE_READ_S)
-        self.history(copy).noticed_by |= dict.fromkeys(before ^ after, noticed)
+        reads_s = len(copy.provider.zones) if copy.provider.kind in HOSTED else 0
+        noticed = now + (max(RESTORED_S, reads_s) if is_restored else ZONE_READ_S)
+        history = self.history(copy)
+        history.noticed_by |= dict.fromkeys(before ^ after, noticed)
+        # dnslb owns RRsets, not names, and gives up those that it deletes (rule 3.3).
+        if not {*map(record_type, after)} <= {*map(record_type, before)}:
+            history.ownership, history.written_types = "unmanaged", set()
 
     def on_sync(self) -> None:
         for history in self._histories.values():
