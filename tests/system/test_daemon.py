@@ -13,6 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from dnslbctl.client import Client, Refused
+from dnslbctl.connection.issued_command import IssuedCommand
+from tests.patience import PATIENCE_S
 from tests.system import daemons
 from tests.system.harness import ZONE, Stage
 
@@ -78,6 +81,23 @@ def test_overrides_survive_a_restart(stage: Stage, number: int) -> None:
     assert stage.zone.read_bytes() == before
     assert stage.ctl("resume").returncode == 0
     assert stage.ctl("clear", "192.0.2.2").returncode == 0
+    stage.wait_answer("1", "2")
+
+
+def test_clear_from_before_a_restart_does_not_end_a_later_drain(stage: Stage) -> None:
+    """Rule 5.9 of `safety.md`."""
+    stage.start()
+    stage.wait_answer("1", "2")
+    late, clear = IssuedCommand(), {"kind": "clear", "subjects": ["192.0.2.2"]}
+    assert stage.ctl("drain", "192.0.2.2", "--reason", "new disk").returncode == 0
+    stage.stop()
+    stage.start()
+    stage.wait(lambda: stage.json("status")["role"] == "leader")
+    client = Client(str(stage.socket), PATIENCE_S)
+    with pytest.raises(Refused, match="could undo a command that may be newer"):
+        late.post(client, clear, PATIENCE_S)
+    assert stage.answer() == {"1"}
+    IssuedCommand().post(client, clear, PATIENCE_S)
     stage.wait_answer("1", "2")
 
 
