@@ -53,3 +53,20 @@ def test_outage_runs_the_notify_command(tmp_path: Path, heartbeat: tuple[str, li
         assert "s3cret" not in stage.log
     finally:
         stage.close()
+
+
+@pytest.mark.long
+def test_failover_is_notified_on_request_under_the_installations_name(tmp_path: Path) -> None:
+    stage, heard = Stage(tmp_path), tmp_path / "heard"
+    command = f"sh -c 'cat > {heard}.new; mv {heard}.new {heard}'"
+    with stage.config.open("a") as file:
+        file.write(f'[notify]\ncommand = "{command}"\nfailovers = true\ninstallation = "eu"\n')
+    try:
+        stage.start()
+        stage.wait_answer("1", "2")
+        stage.endpoints[0].down()
+        stage.wait(heard.exists)
+        text = json.loads(heard.read_text())["text"]
+        assert text == "failover of www.example.org A: withdrew 192.0.2.1 [eu]"
+    finally:
+        stage.close()

@@ -33,6 +33,7 @@ GONE_S = 60.0
 START_S = 120.0
 """The time allowed after startup or a leader change for all alerts to be detected again."""
 _EVIDENCE_MAX = 16
+_ESCALATION = ("warning", "critical")
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,18 +111,7 @@ class IncidentLog:
         self._problems = problems
         self._origins = {k: self._origins.get(k, one.origins) for k, one in problems.items()}
         self._expire(now)
-        members = self._members()
-        # For each problem that no incident covers, the warning incident that it would escalate.
-        waiting: dict[Key, str | None] = {}
-        for key, problem in problems.items():
-            id_, severity = members.get(key, (None, None))
-            if ignores(key) or severity in ("critical", problem.severity):
-                continue
-            home = self._incidents[id_] if id_ else self._incident_of_cause(key, problem)
-            if home is None or (problem.severity, home.severity) == ("critical", "warning"):
-                waiting[key] = home.id if home else None
-            elif id_ or not self._is_counted(key, problem, home) or (key[0], MORE) not in problems:
-                self._add(home, [key], now)
+        waiting = self._join_causes([key for key in problems if not ignores(key)], now)
         self._hold_down.sample({key: problems[key].severity for key in waiting}, now.mono)
         for key in sorted(waiting, key=lambda key: SEVERITIES.index(problems[key].severity)):
             if key in waiting and not self._hold_down.left_s(key, problems[key].severity):
@@ -181,6 +171,10 @@ class IncidentLog:
         """Remove the alerts that have been gone for `GONE_S` from their incidents."""
         members = self._members()
         effects = {key for problem in self._problems.values() for key in problem.effects}
+        # The kinds of which it is not known which alerts are behind their count.
+        overflowing = {
+            k[0] for k, one in self._problems.items() if k[1] == MORE and not one.effects
+        }
         self._interrupted &= members.keys()
         self._seen_mono = {key: self._seen_mono[key] for key in members}
         for key, (_, severity) in members.items():
@@ -189,9 +183,7 @@ class IncidentLog:
                     self._interrupted.discard(key)
             # An alert may be hidden by a new cause, or by the count of its kind. But if it ends and
             # returns as the effect of a new cause, it no longer belongs to this incident.
-            elif key in self._interrupted or not (
-                key in effects or (key[0], MORE) in self._problems
-            ):
+            elif key in self._interrupted or not (key in effects or key[0] in overflowing):
                 if now.mono > self._seen_mono[key]:
                     self._interrupted.add(key)
                 continue
@@ -200,6 +192,25 @@ class IncidentLog:
             for one in self.incidents:
                 lasting = tuple(p for p in one.problems if p[:2] not in ended)
                 self._incidents[one.id] = replace(one, problems=lasting)
+
+    def _join_causes(self, keys: Iterable[Key], now: Now) -> dict[Key, str | None]:
+        """Add problems to the incidents of their causes, and return those that must be notified.
+
+        Each comes with the id of the warning incident that it would make critical, if any.
+        """
+        members = self._members()
+        waiting: dict[Key, str | None] = {}
+        for key in keys:
+            problem, (id_, severity) = self._problems[key], members.get(key, (None, None))
+            if severity in ("critical", problem.severity):
+                continue
+            home = self._incidents[id_] if id_ else self._incident_of_cause(key, problem)
+            is_overflowing = id_ is None and (key[0], MORE) in self._problems
+            if home is None or (home.severity, problem.severity) == _ESCALATION:
+                waiting[key] = home.id if home else None
+            elif not (is_overflowing and self._is_counted(key, problem, home)):
+                self._add(home, [key], now)
+        return waiting
 
     def _incident_of_cause(self, key: Key, problem: Problem) -> Incident | None:
         """Return the open incident that has the same cause as a new problem, if there is one."""
@@ -302,9 +313,6 @@ class IncidentLog:
         for problem in firing:
             alike.setdefault((problem.row.kind, problem.row.subject), []).append(problem)
         return tuple(map(_shown_row, alike.values()))
-
-
-_ESCALATION = ("warning", "critical")
 
 
 def _same_row(one: Problem, other: Problem) -> bool:

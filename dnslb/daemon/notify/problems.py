@@ -17,6 +17,7 @@ Key = tuple[str, str]
 
 _REFUSING_ZONES_MAX = 3
 """If more zones than this fail, they have a common cause even if the provider refuses each."""
+_UNLISTED_NAMES: Key = (Kind.ALL_DOWN, MORE)
 _QUOTES_PROVIDER = (Kind.ZONE_ERROR, Kind.ZONE_ERRORS, Kind.ZONE_UNKNOWN, Kind.FAILOVER_BLOCKED)
 
 
@@ -30,7 +31,7 @@ class Problem(NamedTuple):
     row: StatusAlert
     """The alert to show, with the highest severity of it and its consequences."""
     effects: frozenset[Key] = frozenset()
-    """The alerts that are its consequences."""
+    """The alerts that are its consequences, or that it counts."""
     evidence: frozenset[str] = frozenset()
     """What shows that a problem with another key has the same cause; see `_evidence`."""
     name: str = ""
@@ -76,9 +77,7 @@ def problems_in(status: Status) -> dict[Key, Problem]:
                     evidence=problem.evidence | obstacles,
                 )
             found[key_of(root)] = problem
-    if (Kind.ALL_DOWN, MORE) in found:
-        found = dict(_unlisted_outages(alerts, status)) | found
-    return found
+    return _with_unlisted_names(found, alerts, status) if _UNLISTED_NAMES in found else found
 
 
 def digest(*parts: object) -> str:
@@ -149,16 +148,20 @@ def _outage_effect(
     return Problem(row, name=subject, origins=origins, failed_mono=failed_mono)
 
 
-def _unlisted_outages(
-    alerts: Sequence[StatusAlert], status: Status
-) -> Iterator[tuple[Key, Problem]]:
-    """Yield the names that outage alerts mention as down.
+def _with_unlisted_names(
+    problems: Mapping[Key, Problem], alerts: Sequence[StatusAlert], status: Status
+) -> dict[Key, Problem]:
+    """Complete the problems when too many names are down to list them all.
 
-    When too many names are down to list, this is the only sign of a further outage.
+    The few names that each outage alert mentions are then the only sign of a further outage.
     """
-    for row in alerts:
-        if row.kind == Kind.OUTAGE and row.part_of is None:
-            for name in (row.facts or NO_FACTS).names:
-                if (view := status.loadbalancers.get(name)) and view.state == "down":
-                    effect = _outage_effect(row, "critical", Kind.ALL_DOWN, name, status)
-                    yield (Kind.ALL_DOWN, name), effect
+    down = {view.name for view in status.loadbalancers.values() if view.state == "down"}
+    mentioned: dict[Key, Problem] = {
+        (Kind.ALL_DOWN, name): _outage_effect(row, "critical", Kind.ALL_DOWN, name, status)
+        for row in alerts
+        if row.kind == Kind.OUTAGE and row.part_of is None
+        for name in (row.facts or NO_FACTS).names
+        if name in down
+    }
+    count = problems[_UNLISTED_NAMES]._replace(effects=frozenset((Kind.ALL_DOWN, n) for n in down))
+    return {**mentioned, **problems, _UNLISTED_NAMES: count}

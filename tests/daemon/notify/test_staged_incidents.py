@@ -105,10 +105,10 @@ def test_new_outage_pages_while_more_names_are_down_than_are_listed():
     assert stage.wait(30) == ["firing outage (n000.example.org and other names)"]
     stage.world.vote_all({C: "down"})
     assert stage.wait(10) == [f"firing outage ({WWW})"]
-    stage.world.vote_all({A: "up"})
-    assert stage.wait(GONE_S + 10) == []
     stage.world.vote_all({C: "up"})
     assert stage.wait(GONE_S + 10) == [f"resolved outage ({WWW})"]
+    stage.world.vote_all({A: "up"})
+    assert stage.wait(GONE_S + 10) == []
 
 
 def test_title_omits_a_name_whose_withdrawal_is_not_held():
