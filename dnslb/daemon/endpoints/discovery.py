@@ -229,6 +229,27 @@ class Discovery:
             rows, problems = await self._list_entries(place)
         except DnslbError as error:
             return (), [str(error)]
+        found = await self._resolve(place, rows, problems)
+        hosts = {row: found[row.name] if row.name else (row.target.host,) for row in rows}
+        # Check the limits on the number of endpoints first, so that an oversized list is never
+        # built.
+        here = sum(map(len, hosts.values()))
+        others = self._index().count - len(self.in_force.get(place, ()))
+        for count, most in ((here, address_limit([place])), (here + others, ENDPOINTS_MAX)):
+            if count > most:
+                return self._with_current_cordons(place, rows), [
+                    (
+                        f"the endpoint list from {place} is ignored: it would bring the total to "
+                        f"{count} endpoints, above the limit of {most}"
+                    )
+                ]
+        targets = (row.target._replace(host=host) for row, some in hosts.items() for host in some)
+        return tuple(dict.fromkeys(targets)), problems
+
+    async def _resolve(
+        self, place: str, rows: Sequence[ListedTarget], problems: list[str]
+    ) -> dict[str, tuple[str, ...]]:
+        """Return the addresses of each host name in ``rows``, and add errors to ``problems``."""
         before = self._names.get(place, {})
         names = dict.fromkeys(row.name for row in rows if row.name)
         lookups = {name: before.get(name) or self._lookup(place, name) for name in names}
@@ -257,21 +278,7 @@ class Discovery:
         async with trio.open_nursery() as nursery:
             for name, lookup in lookups.items():
                 nursery.start_soon(find, name, lookup)
-        hosts = {row: found[row.name] if row.name else (row.target.host,) for row in rows}
-        # Check the limits on the number of endpoints first, so that an oversized list is never
-        # built.
-        here = sum(map(len, hosts.values()))
-        others = self._index().count - len(self.in_force.get(place, ()))
-        for count, most in ((here, address_limit([place])), (here + others, ENDPOINTS_MAX)):
-            if count > most:
-                return self._with_current_cordons(place, rows), [
-                    (
-                        f"the endpoint list from {place} is ignored: it would bring the total to "
-                        f"{count} endpoints, above the limit of {most}"
-                    )
-                ]
-        targets = (row.target._replace(host=host) for row, some in hosts.items() for host in some)
-        return tuple(dict.fromkeys(targets)), problems
+        return found
 
     def _update_wildcard_tests(
         self, place: str, names: Collection[str]
