@@ -45,8 +45,6 @@ class DrainOracle:
         self._ttl: dict[Copy, int] = {}
         self._longest_ttl: dict[Copy, int] = {}
         self._cached_until: dict[tuple[Copy, str], float] = {}
-        self._last_resorts: dict[tuple[Copy, str], float] = {}
-        """When each drained address that is still served was published as a last resort."""
 
     # ------------------------------------------------------------------------------------- health
 
@@ -93,25 +91,25 @@ class DrainOracle:
             if not is_allowed or self._usable_others(balancer, override, now - STALE_WRITE_S):
                 change = f"{copy.key} changed from {listed(before)} to {listed(after)}"
                 raise Violation("drained", f"{change}, despite {override.kind} {override.subject}")
-            self._last_resorts[copy, entry.value] = now
 
     def judge_alerts(self, alerts: Sequence[Alert]) -> None:
         """Require an alert for each name that has no alternative to its last resort."""
         oracle, due = self._oracle, self._world.now() - GUARANTEE_S
         kinds = ("drain-ignored", "all-down", "unknown")
         named = {alert["subject"] for alert in alerts if alert["kind"] in kinds}
-        for (copy, value), since in list(self._last_resorts.items()):
-            balancer = copy.balancer
-            (entry,) = (one for one in balancer.entries.values() if one.value == value)
-            override = self._world.override_of(balancer, entry)
-            if override is None or not entry.is_listed or value not in oracle.served(copy)[0]:
-                del self._last_resorts[copy, value]
-            elif (
-                max(since, oracle.leads_from(copy, is_urgent=True)) < due
-                and self._has_no_other(balancer, override, due)
-                and named.isdisjoint((copy.key, "more"))
-            ):
-                raise Violation("silent", f"{copy.key} has the drained {value}, without an alert")
+        for copy in self._world.copies.values() if self._world.overrides else ():
+            balancer, published_at = copy.balancer, oracle.history(copy).published_at
+            for entry in (one for one in balancer.listed if one.override == "drain"):
+                since = max(entry.override_changed, entry.listed_changed, balancer.added)
+                since = max(since, published_at.get(entry.value, NEVER))
+                if (
+                    max(since, oracle.leads_from(copy, is_urgent=True)) < due
+                    and entry.value in oracle.served(copy)[0]
+                    and self._has_no_other(balancer, self._world.override_of(balancer, entry), due)
+                    and named.isdisjoint((copy.key, "more"))
+                ):
+                    text = f"{copy.key} has only the drained {entry.value}, and no alert reports it"
+                    raise Violation("silent", text)
 
     # ----------------------------------------------------------------------------------- commands
 

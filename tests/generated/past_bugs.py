@@ -9,6 +9,7 @@ from tests.generated.scenario import Name, Scenario, Step
 
 WWW = "www.example.org"
 START = Step("start")
+DRAIN, AWAIT_DRAIN = Step("override", 2, WWW, "drain", 3), Step("await_drain")
 
 
 def fail(server: int, wait: float | None = None) -> Step:
@@ -184,5 +185,42 @@ PAST_BUGS = {
             Step("start", wait=30),
         ),
         agents=2,
+    ),
+    "a drain ends when the path of its check changes": Scenario(
+        1, www(1, 2, check="http"), (START, DRAIN, Step("edit_check", 2, WWW, wait=25))
+    ),
+    "a force-down ends when the server returns with another port": Scenario(
+        1,
+        www(1, 2, source="file"),
+        (
+            START,
+            Step("override", 2, WWW, "force-down", select="lb"),
+            Step("replace", 2, WWW, wait=12),
+            Step("restore", 2, WWW, "edited", 25),
+        ),
+    ),
+    "drain --wait ends when the server leaves its source": Scenario(
+        1,
+        www(1, 2, source="file"),
+        (START, DRAIN, Step("drain_wait", 2, WWW, wait=5), Step("replace", 2, WWW), AWAIT_DRAIN),
+    ),
+    "drain --wait ignores a name that has just dropped the address": Scenario(
+        1,
+        (*www(1, 2, ttl=30), Name("api", (1, 2), ttl=60)),
+        (
+            START,
+            Step("replace", 2, "api.example.org", wait=3),
+            Step("stop", target="leader", how="kill", wait=0),
+            Step("start", wait=0),
+            DRAIN,
+            Step("drain_wait", 2, WWW, wait=0),
+            AWAIT_DRAIN,
+        ),
+    ),
+    "the last resort of a drained site raises no alert": Scenario(
+        1,
+        www(1, 2),
+        (START, Step("override", 2, WWW, "drain", select="site"), fail(1, wait=50)),
+        sites=2,
     ),
 }
