@@ -102,7 +102,6 @@ class BalancerPresenter:
         explanation = _explain(balancer, result, cordons)
         ttl, owned_ttl, ttl_is_minimum = self._ttls(lb.name, context.reads_zones)
         in_use = chain(desired.addresses, context.published or ())
-        overrides = balancer.overrides.active.values()
         view = LoadBalancerView(
             name=lb.name,
             zone=balancer.zone,
@@ -122,8 +121,8 @@ class BalancerPresenter:
             draw=EndpointSnapshot(balancer, result.states, context).views,
             families_lost=_families_lost(candidates, in_use) if down else (),
             ignored_cordons=cordons,
-            last_resorts=_last_resorts(candidates, desired.addresses) if overrides else (),
-            returned=tuple(one for one in overrides if one.match == "returned"),
+            last_resorts=_last_resorts(balancer, candidates),
+            returned=_returned(balancer),
             awaited=desired.awaited if result.is_replacement_overdue else (),
             unserved=bool(balancer.unserved),
             ttl_is_minimum=ttl_is_minimum,
@@ -138,12 +137,18 @@ class BalancerPresenter:
             overridden_up=_overridden_up(balancer) if result.overall == "down" else (),
             flapping=_flapping(health, now) if balancer.has_flap_history else (),
         )
+        self._note_health_changes(health, result, votes)
+        return view
+
+    def _note_health_changes(
+        self, health: BalancerHealth, result: Evaluation, votes: VoteCount
+    ) -> None:
+        lb = health.lb
         for position, is_whole in result.health_changes:
             endpoint, index = lb.endpoints[position], health.indexes[position]
             name = endpoint_name(endpoint.address) if is_whole else lb.display_names[endpoint.id]
             text = describe_state_change(votes.verdict(index), index, votes.details)
             self._health_changes.append((lb.name, f"{name}: {text}"))
-        return view
 
     def _unconfirmed_addresses(self, lb: LoadBalancer, reads_zones: bool) -> set[str]:
         """Return what stored writes may have added to a name that this instance has not read."""
@@ -257,11 +262,15 @@ def _flapping(health: BalancerHealth, now: Now) -> tuple[tuple[str, int], ...]:
     return tuple([(a, n) for a, one in dampers if one.flaps and (n := one.flap_count(now.mono))])
 
 
-def _last_resorts(
-    candidates: Sequence[AddressCandidate], desired: Sequence[str]
-) -> tuple[str, ...]:
+def _last_resorts(balancer: Balancer, candidates: Sequence[AddressCandidate]) -> tuple[str, ...]:
+    if not balancer.overrides.active:
+        return ()
     drained = (c for c in candidates if c.last_resort == "site-drained" and c.state == "healthy")
-    return tuple(c.address for c in drained if c.address in desired)
+    return tuple(c.address for c in drained if c.address in balancer.desired.addresses)
+
+
+def _returned(balancer: Balancer) -> tuple[Override, ...]:
+    return tuple([one for one in balancer.overrides.active.values() if one.match == "returned"])
 
 
 def _overridden_up(balancer: Balancer) -> tuple[tuple[str, Override], ...]:

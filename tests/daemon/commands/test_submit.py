@@ -8,7 +8,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from dnslb.daemon.commands.submit import CHECK_S_MAX, DaemonOperations
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
-from dnslb.model.operator_commands import Command
+from dnslb.model.operator_commands import Command, OperatorState, Override
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from tests.doubles.operations import ep, lb, picture
@@ -43,3 +43,23 @@ async def test_drain_waits_for_first_health_checks(
     began = trio.current_time()
     assert (await operations.perform(DRAIN, 30.0)).ok
     assert trio.current_time() - began == CHECK_S_MAX, "agents may be silent for long"
+
+
+async def test_clear_of_an_earlier_check_first_checks_the_address(
+    autojump_clock: MockClock,
+) -> None:
+    order = Override("www", "tcp://192.0.2.1:80", "drain", "disk", "kim", 0.0, match="address")
+    www = lb("www", ep("tcp://192.0.2.1:8080"))
+    status = Watchable(picture(www, operator=OperatorState({order.key: order})))
+    checked: list[str] = []
+
+    def tell(event: Event) -> None:
+        assert isinstance(event, CommandReceived)
+        operations.answer(RespondToCommand(event.ticket, True, "done"))
+
+    async def look(selector: str) -> None:
+        checked.append(selector)
+
+    operations = DaemonOperations(status, EventLog(), Clock(), tell, look)
+    assert (await operations.perform(Command("clear", ("192.0.2.1:80",), "kim"), 30.0)).ok
+    assert checked == ["192.0.2.1"]

@@ -8,9 +8,10 @@ from dataclasses import replace
 import pytest
 
 from dnslb.control.serializers import active_command_messages, override_message
-from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.operator_commands import CommandKind, Override, SetOverrides
 from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.status import StatusAlert
@@ -241,3 +242,17 @@ def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
     assert "drain-ignored" not in run(world).kinds()
     assert alert(run(world, ONE), "drain-ignored").severity == "warning"
     assert active_command_messages(reload(world, www(OLD)).status)[0]["unmatched"]
+
+
+def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
+    def discovering(place: str, port: int) -> LoadBalancer:
+        source = EndpointSource(place, (endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
+        return replace(www(), sources=(source,))
+
+    world = started(discovering("old.example.net.", 80))
+    world.feed(EndpointsDiscovered({"old.example.net.": (Target(TWO),)}))
+    assert run(world).command("drain", TWO).ok
+    reload(world, discovering("new.example.net.", 8080))
+    world.feed(EndpointsDiscovered({"new.example.net.": (Target(TWO),)}))
+    assert world.status.loadbalancers[WWW].total == 2
+    assert run(world).dns(WWW) == run(world, ONE).dns(WWW) == (ONE,)

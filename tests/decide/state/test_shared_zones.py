@@ -10,6 +10,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
@@ -393,3 +394,26 @@ def test_command_for_a_provider_that_lacks_the_name_is_refused() -> None:
     world = started(OUT, IN, only_at="in")
     assert not world.command("pause", f"{WWW}@out").ok
     assert not world.command("drain", ALL[0], lb=f"{WWW}@nowhere").ok
+
+
+@pytest.mark.parametrize("tables", [(OUT, IN), (IN,)], ids=["added", "replaced"])
+@pytest.mark.parametrize("inside", [ALL[0], "fd00::1"], ids=["same address", "other view"])
+def test_new_provider_inherits_a_drain_whose_check_has_changed(
+    tables: tuple[ProviderSettings, ...], inside: str
+) -> None:
+    def change_check(*providers: ProviderSettings) -> None:
+        def lb(name: str) -> LoadBalancer:
+            address = inside if name.endswith("@in") else ALL[0]
+            return balancer(name, endpoint(f"tcp://{ALL[0]}:8080", address), *ALL[1:])
+
+        listed = configured(*providers)
+        lbs = tuple(lb(one.name) for one in listed.loadbalancers)
+        world.settings = replace(listed, loadbalancers=lbs)
+        world.feed(SettingsChanged(world.settings))
+        run(world)
+
+    world = started(OUT)
+    assert world.command("drain", f"{ALL[0]}:80").ok
+    change_check(OUT)
+    change_check(*tables)
+    assert {*world.status.loadbalancers[names(world)["in"]].desired} == {*ALL[1:]}

@@ -16,7 +16,11 @@ from dnslbctl.console.forms.active_overrides import active_drain_form
 from dnslbctl.console.forms.approvals import republish_form
 from dnslbctl.console.forms.overrides import drain_form
 from dnslbctl.console.forms.preview import commands_per_choice, preview_cache_key
+from dnslbctl.pages.overrides import overrides_page
+from dnslbctl.pages.overview import overview
 from dnslbctl.state.viewmodel import EndpointRow, ViewModel
+from dnslbctl.text.display_terms import RenderContext
+from dnslbctl.text.output import Terminal
 from tests.control.previews import preview
 from tests.control.test_watch import sight, turned
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture
@@ -204,6 +208,31 @@ def test_extending_site_drain_keeps_its_original_scope() -> None:
         assert judgement.request.body.get("lb", "") == scope
         found.orders = []
         assert form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, found).forbids
+
+
+def test_forms_select_the_override_of_an_earlier_check() -> None:
+    order = Override("a", "tcp://192.0.2.1:80", "drain", "power", "kim", WALL, match="address")
+    view, found = ep("tcp://192.0.2.1:8080", override=order), ViewModel()
+    found.apply(snapshot(picture(lb("a", view), operator=OperatorState({order.key: order}))))
+    row = found.lbs["a"].rows[0]
+    form = active_drain_form(("a", row.id), row.override, found)
+    assert form.preview_commands({"act": "clear"})[0]["subjects"] == [order.endpoint]
+    extension = form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, found)
+    assert extension.request.body["subjects"] == [order.endpoint]
+    assert not extension.forbids
+
+
+def test_override_that_matches_nothing_is_marked() -> None:
+    gone = Override("a", "tcp://192.0.2.9:80", "drain", "power", "kim", WALL, match="nothing")
+    used = replace(gone, endpoint="tcp://192.0.2.1:80", match="check")
+    operator, found = OperatorState({gone.key: gone, used.key: used}), ViewModel()
+    found.apply(snapshot(picture(lb("a", ep(used.endpoint)), operator=operator)))
+    terminal = Terminal(width=None, colour=False, unicode=False)
+    rows = overrides_page(found.orders, found.at, terminal)[1:]
+    assert [f"{gone.endpoint} (matches nothing)" in row for row in rows] == [True, False]
+    assert "(matches nothing)" not in rows[1]
+    lines = overview(found, RenderContext(terminal))
+    assert "2 (1 matching nothing)" in "".join(text for line in lines for text, _ in line)
 
 
 def test_held_returns_of_a_site_are_approved_together() -> None:
