@@ -236,15 +236,25 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
     if change is not None and change.state == "held":
         return why_held(change)
     zone = status.zones.get(view.zone or "")
-    if zone is not None and zone.error is not None and name in (zone.refused or (name,)):
+    if zone is not None and zone.error is not None and _is_affected(zone, view):
         return zone.error
-    if change is not None and change.state == "failed":
+    if change is not None and change.state == "failed" and not (zone and name in zone.refused):
         return change.error or "the write failed"
     if status.gate is not None:
         return status.gate
     if view.zone is None:
         return "dnslb has not found the name's zone at the provider"
     return _why_left_alone(status, name) or _IN_PROGRESS
+
+
+def _is_affected(zone: ZoneView, view: LoadBalancerView) -> bool:
+    """Return whether the zone's error holds up all changes of the load balancer."""
+    if view.name not in zone.refused or view.name in zone.unconfirmed_names:
+        return not zone.refused
+    published, desired = set(view.published or ()), set(view.desired)
+    # A withdrawal is tried first; other addresses may not have had their turn yet.
+    next_change = published - desired or desired - published
+    return next_change <= zone.refused_addresses.get(view.name, next_change)
 
 
 def has_unconfirmed_write(status: Status, view: LoadBalancerView) -> bool:

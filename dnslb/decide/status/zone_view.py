@@ -60,6 +60,7 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         error=streak.error if streak else None,
         failed_wall=streak.last_wall if streak else None,
         refused=zone.refused_names,
+        refused_addresses=zone.quarantine.refused_addresses,
         blocked=describe_block(zone, settings),
         lagging=zone.lagging,
         unasked=zone.unasked,

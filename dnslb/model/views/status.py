@@ -357,6 +357,8 @@ class ZoneView:
     failed_wall: float | None = None
     refused: tuple[str, ...] = ()
     """The names that ``error`` affects; empty if it affects the whole zone."""
+    refused_addresses: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    """For each of those names, the addresses whose withdrawal or addition was refused."""
     provider: str = ""
     """The name of the zone's provider, if there are several."""
     is_verified: bool = True

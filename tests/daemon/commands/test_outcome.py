@@ -12,7 +12,7 @@ from dnslb.daemon.commands.outcome import describe_result, is_settled, is_sync_c
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.status.zone_view import WRITTEN_SOON
 from dnslb.model.operator_commands import Command
-from dnslb.model.views.status import ChangeView, StatusAlert, ZoneView
+from dnslb.model.views.status import ChangeView, Status, StatusAlert, ZoneView
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture, row
 
 OLD = ZoneView("example.org", WALL - 60, None, False, 3, "it refused", None, failed_wall=WALL - 9)
@@ -64,6 +64,26 @@ def test_error_of_another_name_is_not_given_as_reason() -> None:
     assert "it refused" in why(OLD)
     assert "it refused" in why(replace(OLD, refused=(waits.name,)))
     assert "it refused" not in why(replace(OLD, refused=("api.example.org",)))
+
+
+@pytest.mark.parametrize("kind", ["drain", "clear"])
+def test_command_waits_for_its_own_address_despite_a_refused_one(kind: str) -> None:
+    stays, refused = "192.0.2.2", "192.0.2.3"
+    before, after = ((A, stays), (stays,))[:: 1 if kind == "drain" else -1]
+    answer = RespondToCommand(1, True, "done", ("www.example.org",), (A,))
+    command = Command(kind, (A,), "kim")
+
+    def status(published: tuple[str, ...], *bad: str) -> Status:
+        endpoint = ep(f"tcp://{A}:80", "up")
+        view = lb("www.example.org", endpoint, published=published, desired=(*after, refused))
+        zone = replace(OLD, refused=(view.name,), refused_addresses={view.name: frozenset(bad)})
+        return picture(view, zones={zone.name: zone})
+
+    assert not is_settled(status(before, refused), command, answer, WALL)
+    assert is_settled(status(after, refused), command, answer, WALL)
+    for published in (before, after):
+        assert "refused" not in describe_result({}, status(published, refused), command, answer)[0]
+    assert "it refused" in describe_result({}, status(before, A, refused), command, answer)[0]
 
 
 @pytest.mark.parametrize("subject", ["www.example.org", "www.example.org A"])
