@@ -238,6 +238,8 @@ TURN_S_MAX = 3600.0
 
 With a thousand zones, most of that time is spent queueing.
 """
+SLICE_S = 10.0
+"""After this time a write starts no further batch, because its zone is not read until it ends."""
 CLOSE_S_MAX = 1.0
 _CANCELLED_MESSAGE = "not sent: the change is no longer needed"
 _POSTPONED = Failure("gated", "not sent: the rest of this update will be planned again")
@@ -509,7 +511,8 @@ class ZoneWorker:
         done: list[WriteReceipt] = []
         failed: dict[RRsetKey, Failure] = {}
         for planned in _split_into_batches(plan, context.provider.capabilities.batch_max):
-            if failed or (done and self._queued_plan is not None):
+            is_long = context.clock.now().mono - began_mono >= SLICE_S
+            if failed or (done and (is_long or self._queued_plan is not None)):
                 failed |= dict.fromkeys(sorted(planned.keys), _POSTPONED)
                 continue
             basis = done[-1].basis if done else None
@@ -654,12 +657,15 @@ class ZoneFinder:
                 nursery.start_soon(self._work)
 
     async def _work(self) -> None:
+        turn = Turn(self._context.queue)
         while True:
             while not self._names:
+                turn.patient_until_mono = math.inf
                 if self._wakeup.is_set():
                     self._wakeup = trio.Event()
                 await self._wakeup.wait()
             name = self._names.popleft()
+            await turn.give_way()
             self._context.tell(ZoneLookupEnded(name, await self._find(name)))
             # Yield explicitly: a cached lookup never does, and there can be thousands of names.
             await trio.lowlevel.checkpoint()

@@ -48,6 +48,7 @@ from dnslb.providers.bind.primary_server import (
     unsigned_notauth,
     untrusted_response_error,
 )
+from dnslb.providers.common.call_order import CURRENT_TURN
 
 CONNECT_S_MAX = 3.0
 ANSWER_S_MAX = 5.0
@@ -258,11 +259,13 @@ class DnsServerClient:
 
     async def query(self, write: Write) -> DnsResponse:
         """Send a query, or an update that changes nothing, and return the verified response."""
+        await CURRENT_TURN.get().give_way()
         async with self._query_limiter, self.checkout() as checkout:
             return await checkout.query(write)
 
     async def query_all(self, writes: Sequence[Write]) -> list[DnsResponse]:
         """Pipeline up to `PIPELINE_MAX` queries, and return their verified responses in order."""
+        await CURRENT_TURN.get().give_way()
         async with self._query_limiter, self.checkout() as checkout:
             return await checkout.query_all(writes)
 
@@ -311,8 +314,8 @@ class DnsServerClient:
 
     @property
     def has_waiting_updates(self) -> bool:
-        """Whether any update is waiting because `UPDATES_MAX` others are in progress."""
-        return self.updates.statistics().tasks_waiting > 0
+        """Whether so many updates are in progress that others probably wait for their turn."""
+        return self.updates.borrowed_tokens >= UPDATES_MAX // 2
 
     @property
     def idle_count(self) -> int:

@@ -38,6 +38,7 @@ from dnslb.providers.bind.update_messages import (
     text_rdata,
 )
 from dnslb.providers.common import marker
+from dnslb.providers.common.call_order import CURRENT_TURN
 
 MARKER_TTL_S = 60
 NAMES_ALONG_MAX = (PIPELINE_MAX - 2) // len(ADDRESS_TYPES)
@@ -121,6 +122,7 @@ class Rfc2136Fence:
         link, name = self._link, marker_name(zone)
         observed = ObservedRecords(dict.fromkeys(names, ADDRESS_TYPES))
         keys = [(name, "TXT"), *((n, rtype) for n in names for rtype in ADDRESS_TYPES)]
+        await CURRENT_TURN.get().give_way()
         async with link.updates, link.checkout() as checkout:
             look, answers, glance = await self._query(checkout, zone, keys, names)
             try:
@@ -133,6 +135,8 @@ class Rfc2136Fence:
                 return None
             if found.elsewhere or found.alias.rdatas or held == token:
                 return None
+            if CURRENT_TURN.get().must_give_way:
+                return None  # Do not hold one of the update slots while a failover goes first.
             update = DynamicUpdate(zone)
             update.require(_prerequisite(zone, found.records), *observed.prerequisites(names))
             if held is None:

@@ -8,7 +8,7 @@ first; a permission that is missing for only some names then goes unnoticed.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import dns.rcode
 
@@ -51,12 +51,18 @@ _NONEXISTENT_MARKER = text_rdata("dnslb asks whether it may write here")
 
 
 async def denied_rrsets(
-    link: DnsServerClient, zone: str, keys: Sequence[RRsetKey], *, marked: bool
-) -> dict[RRsetKey, Blocker]:
+    link: DnsServerClient,
+    zone: str,
+    keys: Sequence[RRsetKey],
+    *,
+    marked: bool,
+    must_stop: Callable[[], bool] = lambda: False,
+) -> dict[RRsetKey, Blocker] | None:
     """Return a blocker for each of ``keys`` that the server would refuse to change.
 
     If all are allowed, this takes one probe per `RRSETS_MAX` keys. Raises `ProviderError` if the
-    server gives no usable response.
+    server gives no usable response. Returns None if ``must_stop`` ends the search for the denied
+    keys.
     """
     batches = [keys[at : at + RRSETS_MAX] for at in range(0, len(keys), RRSETS_MAX)]
     denied = [batch for batch in batches if await _is_denied(link, zone, batch)]
@@ -71,6 +77,8 @@ async def denied_rrsets(
         batch = denied.pop()
         if len(batch) == 1:
             found.setdefault(batch[0].name, []).append(batch[0].rtype)
+        elif must_stop():
+            return None
         elif probes < SEARCH_PROBES_MAX:
             halves = batch[len(batch) // 2 :], batch[: len(batch) // 2]
             denied += [half for half in halves if await _is_denied(link, zone, half)]

@@ -77,6 +77,7 @@ from dnslb.providers.bind.update_messages import (
 )
 from dnslb.providers.bind.wildcards import WildcardFinder
 from dnslb.providers.common import marker
+from dnslb.providers.common.call_order import CURRENT_TURN
 from dnslb.providers.common.cname import cname_names, stored_target, with_cname_blockers
 from dnslb.providers.common.readiness_trial import block_names
 
@@ -148,6 +149,8 @@ class Rfc2136Provider:
         self._names_in_other_zones: dict[str, dict[str, str]] = {}
         self._no_transfer: dict[str, float] = {}
         self._denied: dict[str, dict[RRsetKey, Blocker]] = {}
+        # The zones whose last search for denied RRsets was cut short for a failover.
+        self._interrupted_searches: set[str] = set()
 
     def switch_server(self, server: tuple[str, int], key: TsigKey | None) -> None:
         """Switch to another primary server or key; do nothing if both are unchanged."""
@@ -238,11 +241,23 @@ class Rfc2136Provider:
         """Return those RRsets in ``keys`` that the server does not allow dnslb to change, each with
         the reason.
 
-        If the server cannot be probed, return the last known result.
+        Return the last known result if the server cannot be probed, or if a failover is waiting.
+        The next search is then completed in any case, since that failover may be the denied change.
         """
-        marked = self._fence is not None
+        marked, turn = self._fence is not None, CURRENT_TURN.get()
+
+        def must_stop() -> bool:
+            return turn.is_failover and zone not in self._interrupted_searches
+
         try:
-            self._denied[zone] = await denied_rrsets(self._link, zone, sorted(keys), marked=marked)
+            found = await denied_rrsets(
+                self._link, zone, sorted(keys), marked=marked, must_stop=must_stop
+            )
+            if found is None:
+                self._interrupted_searches.add(zone)
+            else:
+                self._interrupted_searches.discard(zone)
+                self._denied[zone] = found
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
             log.warning(

@@ -14,7 +14,7 @@ from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, Provid
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.rate_limit import RateLimit
 from dnslb.model.dns.readiness import Blocker, WriteBlocked
-from dnslb.model.dns.records import Plan, RRsetKey, ZoneReading
+from dnslb.model.dns.records import PartlyWritten, Plan, RRsetKey, ZoneReading
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import is_within, marker_name
 from dnslb.net.clock import Clock
@@ -24,6 +24,7 @@ from dnslb.providers.cloudflare import batch as batches
 from dnslb.providers.cloudflare.api import TAGS_REFUSED, CloudflareApi, Record, Zone, diagnose
 from dnslb.providers.common import http_api
 from dnslb.providers.common.call_budget import CallBudget
+from dnslb.providers.common.call_order import CURRENT_TURN
 from dnslb.providers.common.generic_provider import (
     ZONE_HIT_AGE_S_MAX,
     ZONE_MISS_AGE_S_MAX,
@@ -202,6 +203,8 @@ class CloudflareService:
     async def send(self, batch: Batch) -> None:
         zone = await self.zone(batch.zone)
         early, main = await self._operations(zone, batch)
+        if CURRENT_TURN.get().is_displaced:  # Building the operations may have taken a call.
+            raise PartlyWritten(dict.fromkeys(edit.key for edit in batch.edits))
         for operations in (early, main) if early.body() else (main,):
             operations.patches += (batches.patch_of(batches.api_record(r)) for r in batch.condition)
             try:

@@ -173,10 +173,13 @@ class HostedSession:
         self._has_written = True
         batches = list(_batches(self._service.api, edits))
         for done, some in enumerate(batches):
+            unsent = PartlyWritten({edit.key: None for rest in batches[done:] for edit in rest})
             if CURRENT_TURN.get().is_displaced:
-                raise PartlyWritten({edit.key: None for rest in batches[done:] for edit in rest})
+                raise unsent
             try:
                 await self._service.zone(zone).send(Batch(zone, contents, some, condition))
+            except PartlyWritten:
+                raise unsent from None
             except ProviderError as error:
                 if not done:
                     await self._raise_true_cause(zone, contents, edits, error)

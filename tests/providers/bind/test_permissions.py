@@ -10,7 +10,9 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal
+from dnslb.model.dns.records import RRsetKey
 from dnslb.providers.bind.provider import Rfc2136Provider
+from dnslb.providers.common.call_order import CURRENT_TURN, Rank, Turn
 from tests.providers.bind.scripted_server import HOST, PORT, Peer, response
 from tests.system.named import KEY, NamedZone, StartNamed
 
@@ -33,6 +35,19 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(named: Star
         "ownership marker"
     )
     assert (server.serial(ZONE), server.records(ZONE)) == before
+    await provider.aclose()
+
+
+async def test_failover_interrupts_the_search_for_denied_names_once(named: StartNamed) -> None:
+    server = named(NamedZone(ZONE, "", BUT_ONE))
+    provider, turn = Rfc2136Provider(server.address, KEY, "tests"), Turn()
+    names = frozenset(NAMES[320:324])
+    keys = frozenset(RRsetKey(name, "A") for name in names)
+    turn.rank = Rank.FAILOVER
+    CURRENT_TURN.set(turn)
+    first, second, third = [await provider.read(ZONE, names, configured=keys) for _ in range(3)]
+    assert not first.blockers
+    assert [*second.blockers] == [*third.blockers] == [RRsetKey(NAMES[321], "A")]
     await provider.aclose()
 
 
