@@ -1,0 +1,237 @@
+"""The time and the provider calls from a failure to its withdrawal, with and without a backlog.
+
+Run: ``python -m tests.bench.bench_backlog [PROVIDER...]``. Reported, not asserted. Goal: a backlog
+adds at most two calls, apart from the zone's own claim and read.
+
+The assembled daemon runs in the simulation of `tests/generated`, so the figures do not depend on
+the machine. A server fails at several points of each backlog, and each column shows its worst case.
+
+A call counts if it starts between the change of the health state and the withdrawal. Pipelined DNS
+messages are one call. BIND's polls and zone lookups do not count: they run beside the zones' jobs.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import math
+import os
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NamedTuple
+from unittest import mock
+
+import trio
+
+from dnslb.daemon.publish.zone_worker import Job, ZoneWorker
+from dnslb.model.dns.records import Plan
+from tests.doubles.hosted import cloudflare
+from tests.doubles.hosted.api import ZONE, Call, Reply
+from tests.generated import hosted
+from tests.generated.__main__ import ENVIRONMENT
+from tests.generated.dns_script import DnsScript
+from tests.generated.io_doubles import JumpingClock
+from tests.generated.name_servers import Primary
+from tests.generated.scenario import Name, Scenario
+from tests.generated.simulation import Simulation, replaced_edges
+from tests.generated.world import World
+
+CALL_S = {"exec": 1.0, "cloudflare": 0.15, "route53": 0.15, "bind": 0.15}
+"""How long each call takes."""
+WWW = Name("www", (1, 2), existing="same", interval=0.1)  # A failure is detected within one call.
+FAILING, REFUSED = 2, 9
+"""The server of `WWW` that fails, and the one whose address the provider refuses."""
+OTHER_ZONES = [f"customer{number:02}.example" for number in range(29)]
+SETTLED_S = 25.0
+SERVING = ((DnsScript, "run"), (hosted.HostedService, "respond"), (Primary, "_respond"))
+
+
+class Backlog(NamedTuple):
+    names: tuple[Name, ...]
+    """The names besides `WWW`. Those marked ``later`` are added by a reload."""
+    offsets: tuple[float, ...]
+    """When the server fails, in calls since the backlog began."""
+
+
+def added_later(count: int, server: int) -> tuple[Name, ...]:
+    return tuple(Name(f"app{number:03}", (server,), later=True) for number in range(count))
+
+
+OFFSETS = (0.0, 0.7, 1.4, 2.1, 3.5, 7.5)
+BACKLOGS = {
+    "none": Backlog((), (0.5,)),
+    "200 new names": Backlog(added_later(200, 3), OFFSETS),
+    "30 zones after a start": Backlog(
+        tuple(Name("www", (3, 4), zone=zone) for zone in OTHER_ZONES), (0.0, 1.0, 2.5, 7.5)
+    ),
+    "20 refused names": Backlog(added_later(20, REFUSED), (*OFFSETS, 15.5, 30.5)),
+}
+
+
+class Failover(NamedTuple):
+    seconds: float
+    """From the change of the health state to the withdrawal."""
+    write: int
+    """The calls of the write that withdraws the address."""
+    own_zone: int
+    """The calls that claim and read its zone."""
+    added: int
+    """The calls of other writes, and for other zones."""
+
+
+class CloudflareWithManyZones(hosted.Cloudflare):
+    """Adds `OTHER_ZONES`. The double holds one zone, so each gets its own, with names replaced."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._others = {
+            f"{number:032}": (zone, cloudflare.Cloudflare())
+            for number, zone in enumerate(OTHER_ZONES)
+        }
+        first = self._api.zones[0]
+        self._api.zones += [first | {"id": id_, "name": z} for id_, (z, _) in self._others.items()]
+
+    def handle(self, call: Call) -> Reply:
+        id_ = next((one for one in self._others if f"{one}/dns_records" in call.path), None)
+        if id_ is None:
+            return super().handle(call)
+        zone, api = self._others[id_]
+        path = call.path.replace(id_, cloudflare.ZONE_ID)
+        query = {key: value.replace(zone, ZONE) for key, value in call.query.items()}
+        body = call.body.replace(zone.encode(), ZONE.encode())
+        reply = api.reply_to(Call(call.method, path, query, call.headers, body))
+        return Reply(reply.status, json.dumps(reply.body).replace(ZONE, zone), reply.headers)
+
+
+class Recorder(logging.Handler):
+    """Records the provider's calls, and when dnslb changes a health state."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.calls: set[tuple[float, str, str]] = set()
+        """When each call began, its zone, and the field of `Failover` that counts it."""
+        self.decided_at = math.inf
+        self._job: ContextVar[tuple[str, str] | None] = ContextVar("job", default=None)
+
+    def emit(self, record: logging.LogRecord) -> None:
+        fields = getattr(record, "fields", {})
+        if (fields.get("event"), fields.get("lb")) == ("verdict", WWW.fqdn):
+            self.decided_at = trio.current_time()
+
+    def _recording(self, serve: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap the function with which a double serves a call; it runs in the caller's task."""
+
+        def recording(*arguments: Any) -> Any:
+            if (job := self._job.get()) is not None:
+                self.calls.add((trio.current_time(), *job))
+            return serve(*arguments)
+
+        return recording
+
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        do = ZoneWorker._do
+
+        async def do_labelled(worker: ZoneWorker, job: Job) -> None:
+            kind = "own_zone" if worker._zone == ZONE else "added"
+            if isinstance(job, Plan):
+                kind = "write" if any(key.name == WWW.fqdn for key in job.keys) else "added"
+            self._job.set((worker._zone, kind))
+            await do(worker, job)
+
+        logger = logging.getLogger("dnslb")
+        logger.handlers, logger.propagate = [self], False
+        logger.setLevel(logging.INFO)
+        with ExitStack() as stack:
+            for double, name in SERVING:
+                serve = self._recording(getattr(double, name))
+                stack.enter_context(mock.patch.object(double, name, serve))
+            stack.enter_context(mock.patch.object(ZoneWorker, "_do", do_labelled))
+            stack.enter_context(mock.patch.object(hosted, "Cloudflare", CloudflareWithManyZones))
+            yield
+
+
+async def start_backlog(simulation: Simulation) -> None:
+    """Start dnslb, and return when it begins to work through the scenario's backlog."""
+    world, scenario = simulation.world, simulation.scenario
+    (provider,), (member,) = scenario.providers, simulation.members
+    later = [name for name in scenario.names if name.later]
+    faults = world.faults[provider]
+    faults.refused_values.add(scenario.address(REFUSED))
+    faults.refused_names.update(name.fqdn for name in later if REFUSED in name.servers)
+    await simulation.follow_world()
+    await simulation.start(member)
+    if len(scenario.zones) > 1:
+        # Only BIND is fenced; elsewhere nothing can be written in the first 10 s (`safety.md` 2.4).
+        await trio.sleep(0.5 if provider.kind == "bind" else 9.9)
+        return
+    await trio.sleep(SETTLED_S)
+    if later:
+        for name in later:
+            world.add(name)
+        await simulation.follow_world()
+        await simulation.request(member, "reload", {})
+        status = simulation.instance(member).status
+        while not status.value.zones[ZONE].in_flight:
+            await status.wait_changed(status.revision)
+
+
+async def fail_over(simulation: Simulation, recorder: Recorder, offset: float) -> Failover:
+    trio.socket.set_custom_socket_factory(simulation.network)
+    trio.socket.set_custom_hostname_resolver(simulation)
+    world, call_s, withdrawn = simulation.world, simulation.scenario.call_s, trio.Event()
+    services = simulation.network.services
+    for address, service in services.items():
+        if isinstance(service.respond.__self__, Primary | hosted.HostedService):
+            services[address] = service._replace(latency_s=call_s)
+
+    def on_write(fqdn: str, _provider: object, _before: set[str], after: set[str]) -> None:
+        if fqdn == WWW.fqdn and simulation.scenario.address(FAILING) not in after:
+            withdrawn.set()
+
+    simulation.on_write = on_write
+    async with trio.open_nursery() as simulation.nursery:
+        with trio.fail_after(900):
+            await start_backlog(simulation)
+            await trio.sleep(offset * call_s)
+            world.set_state(FAILING, "refused")
+            await withdrawn.wait()
+        began, ended = recorder.decided_at, trio.current_time()
+        calls = Counter(kind for at, _, kind in recorder.calls if at >= began)
+        simulation.nursery.cancel_scope.cancel()
+    return Failover(ended - began, calls["write"], calls["own_zone"], calls["added"])
+
+
+def measure(provider: str, backlog: Backlog, offset: float) -> Failover:
+    seed = round(10 * offset)  # It decides the order of tasks, and so of the other zones.
+    scenario = Scenario(seed, (WWW, *backlog.names), provider=provider, call_s=CALL_S[provider])
+    # Verification would query the same server, and does not delay a write.
+    scenario = replace(scenario, verifies=provider == "route53")
+    clock, recorder = JumpingClock(), Recorder()
+    with tempfile.TemporaryDirectory() as directory, recorder.installed():
+        simulation = Simulation(World(scenario, clock.current_time), Path(directory))
+        with replaced_edges(simulation, clock):
+            return trio.run(fail_over, simulation, recorder, offset, clock=clock)
+
+
+def main() -> None:
+    if any(os.environ.get(name) != value for name, value in ENVIRONMENT.items()):
+        kept = {name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ}
+        os.execve(sys.executable, sys.orig_argv, kept | ENVIRONMENT)
+    print("provider    backlog                  seconds  write  claim and read  added")
+    for provider in sys.argv[1:] or CALL_S:
+        for title, backlog in BACKLOGS.items():
+            runs = [measure(provider, backlog, offset) for offset in backlog.offsets]
+            seconds, write, own_zone, added = map(max, zip(*runs, strict=True))
+            row = f"{provider:11} {title:24} {seconds:7.2f} {write:6} {own_zone:15} {added:6}"
+            print(row, flush=True)
+
+
+if __name__ == "__main__":
+    main()
