@@ -1,0 +1,258 @@
+"""A failover is written first, and a failure delays only what failed (`safety.md` 3.17, 3.18)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import pytest
+
+from dnslb.decide.events_and_actions import (
+    Action,
+    ExpediteZone,
+    LeaseChanged,
+    SettingsChanged,
+    WriteEnded,
+)
+from dnslb.decide.zones.quarantine import OVERDUE_S, RefusalQuarantine
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import (
+    Capabilities,
+    Change,
+    Failure,
+    Plan,
+    RRset,
+    RRsetKey,
+    WriteOutcome,
+    WriteReceipt,
+)
+from tests.decide.world import World, balancer, endpoint, settings
+
+WWW = "www.example.org"
+A, B, C, D = (f"192.0.2.{number}" for number in range(1, 5))
+REFUSED = Failure("refused", "not allowed")
+SERVFAIL = Failure("temporary", "SERVFAIL")
+FAILED_SET = Failure("unknown", "'set' exited with 1", is_isolated=True)
+POSTPONED = Failure("gated", "not sent")
+
+
+class Provider(World):
+    """Fails the changes of the ``bad`` names and addresses with ``failure``.
+
+    An isolated failure leaves the other changes of the first batch written, as with ``exec``.
+    """
+
+    bad: Sequence[str] = ()
+    failure = REFUSED
+    failed_calls = 0
+
+    def _write(self, plan: Plan) -> WriteEnded:
+        batch = plan.changes[:10] if self.failure.is_isolated else plan.changes
+        bad = tuple(c.key for c in batch if not {c.key.name, *c.added}.isdisjoint(self.bad))
+        if not bad:
+            return super()._write(plan)
+        if not self.failure.is_isolated:
+            self.failed_calls += 1
+            return WriteEnded(WriteOutcome(plan, self.failure))
+        self.failed_calls += len(bad)
+        unsent = tuple(change.key for change in plan.changes[10:])
+        exceptions = ((POSTPONED, unsent),) if unsent else ()
+        if not (good := {change.key for change in batch}.difference(bad)):
+            return WriteEnded(WriteOutcome(plan, self.failure, 0.0, exceptions))
+        result = super()._write(plan.part(good)).outcome.result
+        return WriteEnded(WriteOutcome(plan, result, 0.0, ((self.failure, bad), *exceptions)))
+
+    def configure(self, *lbs: LoadBalancer) -> None:
+        """Reload with these load balancers, and let all endpoints pass their checks."""
+        self.settings = replace(self.settings, loadbalancers=lbs)
+        self.feed(SettingsChanged(self.settings))
+        self.vote_all("up")
+        self.wait(4)
+
+
+def running(*lbs: LoadBalancer) -> Provider:
+    world = Provider(settings(*lbs, capabilities=Capabilities(batch_max=10)))
+    world.start()
+    world.vote_all("up")
+    world.wait(5)
+    return world
+
+
+def apps(count: int, *addresses: str) -> list[LoadBalancer]:
+    return [balancer(f"app{number:03}.example.org", *addresses) for number in range(count)]
+
+
+# ------------------------------------------------------------------------------------- the order
+
+
+@pytest.mark.parametrize("cause", ["failure", "drain"])
+def test_failover_with_its_replacement_is_sent_ahead_of_new_names(cause: str) -> None:
+    www = balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1))
+    world = running(www)
+    world.slow = True
+    world.configure(www, *apps(15, C), balancer("new.example.org", D))
+    world.vote_all({D: "down"})
+    assert [plan.is_failover for plan in world.waiting] == [False, False]
+    if cause == "drain":
+        world.command("drain", A)
+    else:
+        world.vote_all({A: "down"})
+    (change,) = world.waiting[-1].changes
+    assert (change.withdrawn, change.added, world.waiting[-1].is_failover) == ((A,), (B,), True)
+
+
+def test_moving_names_to_another_healthy_server_is_not_a_failover() -> None:
+    world = running(*apps(3, A))
+    world.configure(*apps(3, B))
+    assert world.dns("app000.example.org") == (B,)
+    assert not any(plan.is_failover for plan in world.applied)
+
+
+def test_changes_that_a_write_left_out_are_sent_later_without_an_error() -> None:
+    world = running(balancer(WWW, A))
+    world.slow = True
+    world.configure(balancer(WWW, A), *apps(3, C))
+    (plan,), world.slow = world.waiting, False
+    first, *rest = sorted(plan.keys)
+    world._write(plan.part({first}))
+    world.feed(WriteEnded(WriteOutcome(plan, WriteReceipt(), 0.0, ((POSTPONED, tuple(rest)),))))
+    world.wait(1)
+    assert sorted(world.applied[-1].keys) == rest
+    assert [(one.state, one.attempts) for one in world.status.changes] == [("applied", 1)] * 4
+    assert "write-failed" not in dict(world.log)
+
+
+def test_overdue_changes_join_the_failovers_if_those_never_end() -> None:
+    def creation(name: str) -> Change:
+        key = RRsetKey(name, "A")
+        return Change(key, None, RRset(key, 60, (A,)), "a test", "health")
+
+    queue, pending, sizes = RefusalQuarantine(), [creation(lb.name) for lb in apps(3, A)], []
+    for second in range(int(OVERDUE_S) + 4):
+        now = Now(second, second, second)
+        queue.set_pending([*pending, creation(WWW)], {WWW}, now)
+        first, *others = queue.select(now, lambda changes: True, batch_max=10)
+        assert first.key.name == WWW
+        queue.record_success([first, *others])
+        pending = [change for change in pending if change not in others]
+        sizes.append(len(others))
+    assert sizes == [0] * int(OVERDUE_S) + [1, 1, 1, 0]
+
+
+class Recording(World):
+    expedited: frozenset[str] = frozenset()
+
+    def _carry_out(self, intent: Action) -> list:
+        if isinstance(intent, ExpediteZone):
+            self.expedited |= {intent.zone}
+        return list(super()._carry_out(intent))
+
+
+@pytest.mark.parametrize("has_state", [False, True], ids=["first start", "new leader"])
+def test_only_the_unread_zone_with_a_failed_address_is_expedited(has_state: bool) -> None:
+    lbs = (balancer(WWW, A, B), balancer("www.example.net", C, D))
+    world = Recording(settings(*lbs), zones=("example.org", "example.net"))
+    world.hold_reads = not has_state
+    world.start()
+    world.vote_all("up")
+    world.wait(5)
+    if has_state:
+        world.hold_reads = True
+        world.feed(LeaseChanged(world.lease(term=2)))
+    assert not world.expedited
+    world.vote_all({D: "down"})
+    assert world.expedited == {"example.net"}
+
+
+# ---------------------------------------------------------------------------------- the back-off
+
+
+@pytest.mark.parametrize("failure", [REFUSED, SERVFAIL, FAILED_SET], ids=lambda one: one.kind)
+@pytest.mark.parametrize("after_s", [0, 600])
+def test_failing_names_delay_no_change_of_another_name(failure: Failure, after_s: float) -> None:
+    www, bad = balancer(WWW, A, B), apps(20, C)
+    world = running(www)
+    world.bad, world.failure = [lb.name for lb in bad], failure
+    world.configure(www, *bad)
+    world.wait(after_s)
+    world.fail_write.append(SERVFAIL)
+    world.vote_all({A: "down"})
+    world.wait(1.5)
+    assert world.dns(WWW) == (B,)
+    world.vote_all({A: "up"})
+    world.wait(4)
+    assert world.dns(WWW) == (A, B)
+    assert "zone-error" in world.kinds() or failure is SERVFAIL
+
+
+@pytest.mark.parametrize(
+    ("failure", "limit_s"), [(FAILED_SET, 1), (REFUSED, 240)], ids=["exec", "atomic batch"]
+)
+def test_accepted_name_is_found_among_twenty_refused_ones(failure: Failure, limit_s: float) -> None:
+    world, lbs = running(balancer(WWW, A)), apps(21, C)
+    world.bad, world.failure = [lb.name for lb in lbs[:20]], failure
+    world.configure(balancer(WWW, A), *lbs)
+    world.wait(limit_s)
+    assert world.dns(lbs[20].name) == (C,)
+
+
+def test_name_with_a_lasting_server_error_is_separated_from_its_batch() -> None:
+    world = running(*apps(4, A, B))
+    world.bad, world.failure = ["app000.example.org"], SERVFAIL
+    world.vote_all({A: "down"})
+    world.wait(30)
+    assert [world.dns(lb.name) for lb in apps(4, A)] == [(A, B), (B,), (B,), (B,)]
+
+
+def test_failed_set_stays_an_unknown_outcome_and_is_reported_for_its_name_only() -> None:
+    world = running(balancer(WWW, A))
+    world.bad, world.failure, world.hold_reads = ["app001.example.org"], FAILED_SET, True
+    world.configure(balancer(WWW, A), *apps(3, C))
+    world.finish_read()
+    zone = world.status.zones["example.org"]
+    assert zone.refused == tuple(zone.unconfirmed_names) == ("app001.example.org",)
+    assert [one.key.name for one in world.status.changes if one.error] == ["app001.example.org"]
+
+
+@pytest.mark.parametrize("failure", [REFUSED, FAILED_SET], ids=lambda one: one.kind)
+def test_server_returns_at_once_to_a_name_with_a_refused_address(failure: Failure) -> None:
+    world = running(balancer(WWW, A, B))
+    world.bad, world.failure = [C], failure
+    world.configure(balancer(WWW, A, B, C))
+    world.wait(600)
+    calls = world.failed_calls
+    world.command("drain", B)
+    assert world.dns(WWW) == (A,)
+    world.command("clear", B)
+    assert world.dns(WWW) == (A, B)
+    assert world.failed_calls == calls
+    assert world.status.zones["example.org"].refused_addresses == {WWW: {C}}
+
+
+@pytest.mark.parametrize("failure", [REFUSED, SERVFAIL, FAILED_SET], ids=lambda one: one.kind)
+def test_retries_do_not_grow_with_the_number_of_failing_names(failure: Failure) -> None:
+    world, lbs = running(*apps(40, A, B)), apps(40, A)
+    world.bad, world.failure = [lb.name for lb in lbs], failure
+    world.vote_all({A: "down"})
+    world.wait(300)
+    assert world.failed_calls <= (400 if failure is FAILED_SET else 200)
+    world.failed_calls = 0
+    world.wait(340)
+    # One write in 34 s, which at most has a batch of calls.
+    assert 0 < world.failed_calls <= (110 if failure is FAILED_SET else 11)
+    world.bad = ()
+    world.wait(300 if failure is REFUSED else 45)
+    assert {world.dns(lb.name) for lb in lbs} == {(B,)}
+    assert "zone-error" not in world.kinds()
+
+
+def test_new_failover_waits_while_the_zone_cannot_be_read() -> None:
+    world = running(balancer(WWW, A, B), balancer("api.example.org", C, D))
+    world.refuse_writes(SERVFAIL)
+    world.refuse_reads("down")
+    world.vote_all({A: "down"})
+    world.wait(100)
+    world.vote_all({C: "down"})
+    world.wait(100)
+    assert world.refused == 1
