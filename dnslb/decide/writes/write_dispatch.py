@@ -224,8 +224,7 @@ class WriteDispatcher:
             if change.key not in plan.repairs
             and self.queue.has_failed(change.key.name, change.withdrawn)
         }
-        if plan.changes:
-            zone.quarantine.set_pending(plan.changes, failovers, context.now)
+        zone.quarantine.set_pending(plan.changes, failovers, context.now)
         zone.blocked = _find_block(zone, context) if plan.changes else None
         changes = self._select_sendable(zone, plan, context) if zone.blocked is None else []
         self._history.record_plan(zone, plan, context.settings, context.now)
@@ -240,12 +239,10 @@ class WriteDispatcher:
         self, zone: ZoneState, plan: ZonePlan, context: PassContext
     ) -> list[Change]:
         """Return the changes to send now, without those that back off or rate-limited repairs."""
-        if not plan.changes:
-            return self._zones.pacing.admit_changes(zone.name, (), (), context.now.mono)
         now, is_enough = context.now, partial(_leaves_enough, zone, context.balancers)
         batch_max = context.settings.provider_of(zone.name).capabilities.batch_max
         changes = zone.quarantine.select(now, is_enough, batch_max)
-        if not changes and zone.write_errors:
+        if plan.changes and not changes and zone.write_errors:
             zone.blocked = "back-off"
         repairs: set[str] = set()
         if plan.repairs:

@@ -89,6 +89,22 @@ class _Suspect:
     streak: FailureStreak | None = None
     """Its failures since it is known to be their cause; None until then."""
 
+    def record_refusal(self, changes: Sequence[Change]) -> None:
+        """Record that ``changes`` were part of a refused write."""
+        self.is_refused = True
+        self.attempts.setdefault(_attempt(changes), 0)
+        self.refusals.update(one for change in changes for one in change.added)
+
+    def back_off(self, attempt: _Attempt, lane: _Lane, failure: Failure, now: Now) -> None:
+        """Count a failure of ``attempt``, and set when it may be repeated."""
+        times = self.attempts[attempt] = self.attempts.get(attempt, 0) + 1
+        is_urgent = not (lane.is_routine or lane.blockers)
+        self.has_prompt_retries = is_urgent or failure.kind != "refused"
+        wait_s = backoff_s(times, failure, _PROMPT_RETRIES if is_urgent else 0)
+        # A first conflict only means that someone else changed the zone first.
+        is_outdated = times == 1 and failure.kind in ("conflict", "unmarked")
+        self.not_before_mono = now.mono + (0.0 if is_outdated else wait_s)
+
     def narrow(self, pending: AbstractSet[str]) -> None:
         """Forget the addresses that no longer need a change."""
         parts = {one & pending: 0 for one in self.attempts if one & pending}
@@ -249,25 +265,16 @@ class RefusalQuarantine:
         for unit, part in units.items():
             lane, suspect = lanes[unit], self._suspects.setdefault(unit, _Suspect())
             suspect.failed_mono = now.mono
-            suspect.is_refused |= is_refused
             if is_refused:
-                suspect.refusals.update(one for change in part for one in change.added)
+                suspect.record_refusal(part)
             # A lasting error of any kind may also be caused by a single unit.
             if (is_refused or lane.stage is _Stage.RETRY) and not failure.is_isolated:
                 suspect.batch_max = (len(units) + 1) // 2
             if is_search:
-                suspect.attempts.setdefault(_attempt(part), 0)
                 continue
             if is_refused or (suspect.streak and len(units) == 1):
                 suspect.streak = add_failure(suspect.streak, failure, now)
-            attempt = _attempt(part)
-            times = suspect.attempts[attempt] = suspect.attempts.get(attempt, 0) + 1
-            is_urgent = not (lane.is_routine or lane.blockers)
-            suspect.has_prompt_retries = is_urgent or failure.kind != "refused"
-            wait_s = backoff_s(times, failure, _PROMPT_RETRIES if is_urgent else 0)
-            # A first conflict only means that someone else changed the zone first.
-            is_outdated = times == 1 and failure.kind in ("conflict", "unmarked")
-            suspect.not_before_mono = now.mono + (0.0 if is_outdated else wait_s)
+            suspect.back_off(_attempt(part), lane, failure, now)
         return failures >= _SEARCH_STEPS if is_search else not self.is_explained
 
     def _pause(self, lane: _Lane, failure: Failure, now: Now) -> int:

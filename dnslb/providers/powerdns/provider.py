@@ -202,7 +202,11 @@ class PowerDnsProvider(ServiceProvider):
     """The DNS provider for a PowerDNS Authoritative Server, using its HTTP API."""
 
     def __init__(self, service: PowerDnsService, owner_id: str, clock: Clock | None = None) -> None:
-        capabilities = Capabilities(write_s_max=http_api.WRITE_S_MAX, verifiable=True)
+        capabilities = Capabilities(
+            zones_at_once=http_api.CONNECTIONS_MAX,
+            write_s_max=http_api.WRITE_S_MAX,
+            verifiable=True,
+        )
         super().__init__(service, owner_id, capabilities, clock=clock)
         self._powerdns = service
 

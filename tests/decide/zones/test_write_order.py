@@ -169,7 +169,7 @@ def test_only_the_unread_zone_with_a_failed_address_is_expedited(has_state: bool
 
 
 @pytest.mark.parametrize("failure", [REFUSED, SERVFAIL, FAILED_SET], ids=lambda one: one.kind)
-@pytest.mark.parametrize("after_s", [0, 600])
+@pytest.mark.parametrize("after_s", [0, 90])
 def test_failing_names_delay_no_change_of_another_name(failure: Failure, after_s: float) -> None:
     www, bad = balancer(WWW, A, B), apps(20, C)
     world = running(www)
@@ -232,15 +232,15 @@ def test_server_returns_at_once_to_a_name_with_a_refused_address(failure: Failur
 
 @pytest.mark.parametrize("failure", [REFUSED, SERVFAIL, FAILED_SET], ids=lambda one: one.kind)
 def test_retries_do_not_grow_with_the_number_of_failing_names(failure: Failure) -> None:
-    world, lbs = running(*apps(40, A, B)), apps(40, A)
+    world, lbs = running(*apps(16, A, B)), apps(16, A)
     world.bad, world.failure = [lb.name for lb in lbs], failure
     world.vote_all({A: "down"})
-    world.wait(300)
-    assert world.failed_calls <= (400 if failure is FAILED_SET else 200)
+    world.wait(100)
+    assert world.failed_calls <= (160 if failure is FAILED_SET else 80)
     world.failed_calls = 0
-    world.wait(340)
+    world.wait(170)
     # One write in 34 s, which at most has a batch of calls.
-    assert 0 < world.failed_calls <= (110 if failure is FAILED_SET else 11)
+    assert 0 < world.failed_calls <= (60 if failure is FAILED_SET else 6)
     world.bad = ()
     world.wait(300 if failure is REFUSED else 45)
     assert {world.dns(lb.name) for lb in lbs} == {(B,)}

@@ -117,6 +117,11 @@ EVENTS = (
         )
     ),
     events_and_actions.WriteEnded(WriteOutcome(PLAN, FAILURE)),
+    events_and_actions.WriteEnded(
+        WriteOutcome(
+            PLAN, WriteReceipt(), 1.0, ((Failure("unknown", "no", is_isolated=True), (KEY,)),)
+        )
+    ),
     events_and_actions.PublicationChecked(
         VerificationReport(
             ZONE,
@@ -181,7 +186,7 @@ def test_examples_cover_every_event_type() -> None:
         ),
         (RRset, "key ttl values basis"),
         (WriteReceipt, "rrsets basis notices proxied attributes"),
-        (WriteOutcome, "plan result took_s"),
+        (WriteOutcome, "plan result took_s exceptions"),
         # "queried" is not written: it affects only the wording of a log entry.
         (
             VerificationReport,

@@ -10,12 +10,13 @@ import trio.testing
 
 from dnslb.errors import FenceLost, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.rate_limit import RateLimit
-from dnslb.model.dns.records import RRset, RRsetKey
+from dnslb.model.dns.records import PartlyWritten, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import FakeClock
 from dnslb.ports import Alerts
 from dnslb.providers.common import marker
 from dnslb.providers.common.call_budget import CallBudget, urgent_calls
+from dnslb.providers.common.call_order import Turn
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
 from tests.conformance.fence import FenceBench, FenceSuite, fence_of
@@ -108,6 +109,21 @@ async def test_oversized_change_is_split_into_conditional_batches() -> None:
     bench = Bench()
     await bench.fail_over(*(rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)))
     assert [(len(one.edits), len(one.condition)) for one in bench.api.batches] == [(64, 1), (36, 1)]
+
+
+@pytest.mark.parametrize("sent", [0, 1])
+async def test_failover_ends_a_write_before_its_next_batch(
+    monkeypatch: pytest.MonkeyPatch, sent: int
+) -> None:
+    """Rule 3.17 of `safety.md`."""
+    bench, wanted = Bench(), [rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)]
+    displaced = property(lambda _: len(bench.api.batches) >= sent)
+    monkeypatch.setattr(Turn, "is_displaced", displaced, raising=False)
+    with pytest.raises(PartlyWritten) as raised:
+        await bench.fail_over(*wanted)
+    written = raised.value.receipt.rrsets if raised.value.receipt else ()
+    assert (len(bench.api.batches), len(written)) == (sent, 64 * sent)
+    assert raised.value.unwritten == {one.key: None for one in wanted if one not in written}
 
 
 async def test_read_by_name_reports_its_calls_and_finds_a_delegation() -> None:
