@@ -27,6 +27,9 @@ FOREIGN = {
     *("DataTable", "Host", "Ready", "ReadWritePaths", "YamlProvider"),
 }
 """Names that look like classes, but belong to other software."""
+RULES = set(
+    re.findall(r"alert: (\w+)", (ROOT / "docs/deploy/prometheus/dnslb.rules.yml").read_text())
+)
 
 
 @cache
@@ -72,7 +75,7 @@ def missing_from_page(text: str) -> list[str]:
     missing = [word for word in words if PATH.fullmatch(word) and word not in path_endings()]
     named = filter(None, map(CLASS.fullmatch, words))
     missing += [one[0] for one in named if not class_exists(one["name"], one["member"])]
-    return [word for word in missing if word not in FOREIGN]
+    return [word for word in missing if word not in FOREIGN | RULES]
 
 
 @pytest.mark.parametrize("page", DOCUMENTS, ids=lambda page: page.relative_to(ROOT).as_posix())
