@@ -178,7 +178,7 @@ class AlertOracle:
     def has_cause(self, alert: Alert) -> bool:
         """Return whether a critical alert is justified."""
         obstacles = self._oracle.obstacles
-        return obstacles.justify(alert["kind"], self._copies_of(alert)) or self.awaits_read(alert)
+        return obstacles.justify(alert["kind"], self.copies_of(alert)) or self.awaits_read(alert)
 
     def awaits_read(self, alert: Alert) -> bool:
         """Return whether a readiness alert may stay until the next zone read or `sync`.
@@ -191,11 +191,11 @@ class AlertOracle:
         now, oracle = self._world.now(), self._oracle
         return any(
             now <= refused_at + ZONE_READ_S and oracle.history(copy).written_at < refused_at + 1
-            for copy in self._copies_of(alert)
+            for copy in self.copies_of(alert)
             for refused_at in [oracle.obstacles.of[copy].refused_at]
         )
 
-    def _copies_of(self, alert: Alert) -> list[Copy]:
+    def copies_of(self, alert: Alert) -> list[Copy]:
         """Return the names that an alert is about; for a zone or a provider, all of its names."""
         copies, about = self._world.copies.values(), alert.get("about") or {}
         subject = _words(alert["subject"])

@@ -6,6 +6,7 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
+from tests.generated import receiver
 from tests.generated.scenario import (
     ANCHOR,
     BARE_CHECKS,
@@ -62,6 +63,7 @@ def write_all(
     """Write the targets files, and the file ``MEMBER.toml`` of each member that is not outdated."""
     _write_targets_files(world, directory)
     tables = "".join(_provider_text(*one) for one in provider_settings.items())
+    tables += f'[notify]\nwebhook = "{receiver.URL}"\n'
     tables += _load_balancer_tables(world, directory)
     for member in world.scenario.member_ids:
         if member != world.outdated_member:

@@ -71,7 +71,18 @@ LEFTOVERS = {"": 3, "stale-id": 1, "subzone": 1, "private-subzone": 1.5, "privat
 
 
 def generate(seed: int) -> Scenario:
-    return _Generator(seed).scenario()
+    return _with_receiver_fault(_Generator(seed).scenario())
+
+
+def _with_receiver_fault(scenario: Scenario) -> Scenario:
+    """Let the webhook receiver fail during some steps of every third scenario."""
+    source, steps = random.Random(f"receiver {scenario.seed}"), list(scenario.steps)
+    if source.random() < 1 / 3:
+        first, last = sorted(source.sample(range(len(steps) + 1), 2))
+        how = source.choice(["down", "error", "hang", "no-response"])
+        steps.insert(last, Step("receiver", wait=source.choice([0, None])))
+        steps.insert(first, Step("receiver", how=how, wait=0))
+    return replace(scenario, steps=tuple(steps))
 
 
 class _Generator:

@@ -23,7 +23,7 @@ import dns.query
 import dns.zone
 import trio
 
-from tests.generated import config_files
+from tests.generated import config_files, receiver
 from tests.generated.name_servers import (
     RRsets,
     changed_values,
@@ -170,6 +170,17 @@ class Processes:
         bind["verify-servers"] = "127.0.0.1"
         config_files.write_all(self.world, self.directory, {self._provider: bind})
 
+    async def serve_receiver(self, task_status: Any) -> None:
+        async def respond(stream: trio.SocketStream) -> None:
+            buffer = bytearray()
+            with suppress(trio.BrokenResourceError):
+                async for data in stream:
+                    buffer += data
+                    await stream.send_all(receiver.respond(self.world, buffer) or b"")
+
+        host, port = receiver.ADDRESS
+        await trio.serve_tcp(respond, port, host=host, task_status=task_status)
+
     async def _serve_web(self, server: int, task_status: Any) -> None:
         async def respond(stream: trio.SocketStream) -> None:
             with suppress(trio.BrokenResourceError):
@@ -225,6 +236,7 @@ def run(scenario: Scenario, log: Callable[[str], None] | None = None) -> None:
             try:
                 installation = Processes(world, directory, nursery)
                 await installation.start_named()
+                await nursery.start(installation.serve_receiver)
                 await Runner(world, installation, timed_log).run()
             except Violation as violation:
                 return violation

@@ -12,6 +12,7 @@ from tests.generated.alert_oracle import Alert, AlertOracle
 from tests.generated.drain_steps import DrainSteps
 from tests.generated.obstacles import Obstacle
 from tests.generated.oracle import Oracle, Violation, listed
+from tests.generated.page_oracle import PageOracle
 from tests.generated.scenario import FOREIGN, HOSTED, Provider, Step
 from tests.generated.world import Copy, Faults, World
 
@@ -80,6 +81,7 @@ class Runner:
         self.log = log
         self.oracle = Oracle(world, installation.served, installation.patience_s)
         self.alert_oracle = AlertOracle(self.oracle)
+        self.page_oracle = PageOracle(self.oracle, self.alert_oracle)
         self.drains = DrainSteps(self)
         self.judges: list[Judge] = [self.oracle, self.drains.oracle]
         self.running: list[str] = []
@@ -111,7 +113,7 @@ class Runner:
         for step in self.world.scenario.steps:
             await self._perform(step)
         await self._perform(Step("start", wait=0))
-        for action in ("repair", "agents_recover", "roll_out"):
+        for action in ("repair", "receiver", "agents_recover", "roll_out"):
             await self._perform(Step(action, wait=0))
         for server in list(self.world.servers):
             await self._perform(Step("recover", server, wait=0))
@@ -119,6 +121,8 @@ class Runner:
         for _ in range(3):
             await self._perform(Step("approve"))
         await self._wait_for_recovery()
+        while self.page_oracle.is_resolving or not self.page_oracle.is_settled:
+            await self._perform(Step("wait", wait=ALERTS_EVERY_S))
 
     async def _wait_for_recovery(self) -> None:
         deadline = self.world.now() + SETTLE_S_MAX
@@ -158,12 +162,15 @@ class Runner:
 
     @property
     def _is_settled(self) -> bool:
-        return self.oracle.is_settled and self.alert_oracle.is_settled
+        return (
+            self.oracle.is_settled and self.alert_oracle.is_settled and self.page_oracle.is_settled
+        )
 
     def _judge_records(self) -> None:
         for judge in self.judges:
             judge.judge()
         self.alert_oracle.update()
+        self.page_oracle.update(running=len(self.running))
 
     async def _judge(self) -> None:
         if self._violation is not None:
@@ -171,7 +178,7 @@ class Runner:
         self._judge_records()
         now, is_suspect = self.world.now(), self.oracle.late or self.alert_oracle.overdue
         is_due = now >= self._alerts_due or now < self._watch_closely_until
-        if not (self.running and (is_due or is_suspect)):
+        if not (self.running and (is_due or is_suspect or self.page_oracle.has_news)):
             return
         self._alerts_due = now + ALERTS_EVERY_S
         statuses = await self._statuses()
@@ -189,6 +196,7 @@ class Runner:
         alerts = [one for status in statuses for one in status["attention"]]
         self._critical = [one for one in alerts if one["severity"] == "critical"]
         self.alert_oracle.judge(alerts)
+        self.page_oracle.judge(statuses, self.oracle.expected.started)
         self.drains.oracle.judge_alerts(alerts)
 
     async def _statuses(self) -> list[Any]:
@@ -234,6 +242,10 @@ class Runner:
 
     async def _wait(self, step: Step) -> None:
         """Do nothing but wait."""
+
+    async def _receiver(self, step: Step) -> None:
+        """Give the webhook receiver the fault ``step.how``, or end its fault."""
+        self.world.receiver_fault = step.how
 
     async def _fail(self, step: Step) -> None:
         self.world.set_state(step.server, step.how)

@@ -30,7 +30,7 @@ from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.system.sdnotify import SystemdNotifier
 from dnslb.net.system.subprocesses import CapturedOutput, SubprocessResult
 from dnslb.sources.prober.prober import Prober
-from tests.generated import config_files, io_doubles
+from tests.generated import config_files, io_doubles, receiver
 from tests.generated.agents import StandaloneAgents
 from tests.generated.name_servers import NameServer, RRsets, Zone, values_at
 from tests.generated.network import MEMBER, Network, Service
@@ -73,6 +73,10 @@ class Simulation(trio.abc.HostnameResolver):
         }
         resolver = NameServer(self._resolvable_records, is_resolver=True)
         self.network.services[RESOLVER, 53] = Service(resolver.respond)
+        self.network.services[receiver.ADDRESS] = Service(
+            lambda _, buffer: receiver.respond(world, buffer),
+            refuses=lambda _: world.receiver_fault == "down",
+        )
 
     # ---------------------------------------------------------------------------------------- DNS
 

@@ -22,7 +22,15 @@ from tests.generated.scenario import parse
 HERE = Path(__file__).parent
 DEFAULT_SEEDS, LONG_SEEDS = range(1, 41), range(41, 121)
 SEEDS_PER_TEST = 20
-ORACLE = ("oracle", "alert_oracle", "expectations", "obstacles", "write_times", "drain_oracle")
+ORACLE = (
+    "oracle",
+    "alert_oracle",
+    "page_oracle",
+    "expectations",
+    "obstacles",
+    "write_times",
+    "drain_oracle",
+)
 
 
 def parts(seeds: range) -> list[str]:
@@ -38,8 +46,8 @@ def selected_seeds() -> list[object]:
     return [*parts(DEFAULT_SEEDS), *long]
 
 
-def require_pass(*arguments: str) -> None:
-    command = [sys.executable, "-m", "tests.generated", *arguments]
+def require_pass(*arguments: str, module: str = "tests.generated") -> None:
+    command = [sys.executable, "-m", module, *arguments]
     result = subprocess.run(
         command, cwd=HERE.parent.parent, capture_output=True, text=True, check=False
     )
@@ -56,6 +64,11 @@ def test_failed_address_leaves_dns_or_raises_a_critical_alert(seeds: str):
 @pytest.mark.timeout(1200)
 def test_past_bugs_stay_fixed():
     require_pass("past-bugs", "--shrink=0")
+
+
+@pytest.mark.long
+def test_oracle_detects_broken_notifications():
+    require_pass(module="tests.generated.page_mutations")
 
 
 @pytest.mark.long

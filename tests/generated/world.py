@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache
+from typing import Any
 
 from tests.generated.overrides import Override
 from tests.generated.scenario import ANCHOR, BARE_CHECKS, HTTP_CHECKS, Name, Provider, Scenario
@@ -135,6 +136,10 @@ class World:
         """The member whose file a rollout has not reached yet."""
         self.outdated_names: set[str] = set()
         """The names that this member lacks, or has with other endpoints."""
+        self.receiver_fault = ""
+        """What is wrong with the webhook receiver: down, error, hang or no-response."""
+        self.notifications: list[tuple[float, dict[str, Any]]] = []
+        """The messages that the receiver has accepted, each with its time."""
         self.overrides: dict[str, Override] = {}
         """The active drains and forces, by `Override.target`."""
         for name in scenario.names:

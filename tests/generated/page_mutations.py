@@ -1,0 +1,77 @@
+"""Breaks the notifications in one way at a time; the oracle of the pages must detect each.
+
+Run it in a process of its own: `python -m tests.generated.page_mutations`.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import NamedTuple
+from unittest import mock
+
+from dnslb.daemon.notify.incidents import IncidentLog
+from dnslb.net.backoff import Backoff
+from tests.generated import simulation
+from tests.generated.oracle import Violation
+from tests.generated.scenario import Name, Scenario, Step
+
+_NOTIFY = "dnslb.daemon.notify"
+SCENARIO = Scenario(
+    1,
+    (Name("staging", (1,)), Name("www", (2,))),
+    (
+        Step("start"),
+        Step("receiver", how="error", wait=0),
+        Step("fail", 1, how="refused", wait=20),
+        Step("receiver", wait=90),
+        Step("fail", 2, how="refused", wait=60),
+        Step("stop", target="leader", how="term", wait=0),
+        Step("start", wait=130),
+    ),
+)
+"""Two outages that overlap, with a failed delivery and a restart."""
+
+
+class Mutation(NamedTuple):
+    target: str
+    replacement: object
+    violation: str
+    """A part of the violation's text."""
+
+
+def _any_open_incident(log: IncidentLog, *_: object) -> object:
+    return next((one for one in log.incidents if one.problems), None)
+
+
+MUTATIONS = {
+    "a failed delivery is retried late": Mutation(
+        f"{_NOTIFY}.notifier._PAGE_AGAIN", Backoff(first_s=300, max_s=300), "silent: no page"
+    ),
+    "a new cause joins any open incident": Mutation(
+        f"{_NOTIFY}.incidents.IncidentLog._incident_of_cause", _any_open_incident, "silent: no page"
+    ),
+    "an incident resolves at once": Mutation(f"{_NOTIFY}.incidents.GONE_S", 1, '" resolved'),
+    "an incident resolves late": Mutation(f"{_NOTIFY}.incidents.GONE_S", 600, "is still open"),
+    "a restart forgets the incidents": Mutation(
+        f"{_NOTIFY}.notifier._record", mock.AsyncMock(return_value=True), "paged again"
+    ),
+}
+
+
+def main() -> int:
+    simulation.run(SCENARIO)
+    survivors = 0
+    for title, mutation in MUTATIONS.items():
+        result = "no violation"
+        with mock.patch(mutation.target, mutation.replacement):
+            try:
+                simulation.run(SCENARIO)
+            except Violation as violation:
+                result = str(violation)
+        survivors += mutation.violation not in result
+        print(f"{title}: {result}")
+    return survivors
+
+
+if __name__ == "__main__":
+    sys.exit(main())
