@@ -432,7 +432,8 @@ class Kind(StrEnum):
         "Search that server's log for the record that it rejects.", stops_failover=True)
     OLD_ZONE_SERVED = Entry("old-zone-served", "outdated zone served", CRITICAL, "zone",
         "A name server has not loaded the current zone file.",
-        "[Reload the zone](../providers/zone-files.md).", stops_failover=True)
+        "[Reload the zone](../providers/zone-files.md).",
+        causes=(BROKEN_ZONE_FILE, RELOAD_FAILED), stops_failover=True)
     SERIAL_NOT_RAISED = Entry("serial-not-raised", "zone serial not incremented", WARNING, "zone",
         "A zone file changed without a higher serial, so secondaries keep the old zone.",
         "Increase the serial, and reload the zone.")
@@ -444,7 +445,8 @@ class Kind(StrEnum):
         "change not confirmed by name server", WARNING + INFO, "zone",
         "A name server does not return a change after `verify-timeout`.",
         "Check that server, and its zone transfers.",
-        causes=(RESIGNED, BROKEN_ZONE_FILE, SERVER_SILENT), stops_failover=True,
+        causes=(RESIGNED, BROKEN_ZONE_FILE, SERVER_SILENT, RELOAD_FAILED, OLD_ZONE_SERVED),
+        stops_failover=True,
         event="not-published", notice="full", steps="diagnose-name-server")
     NOT_VERIFIED = Entry("not-verified", "changes not verified", INFO, "zone",
         "No name server of a zone can be queried.",

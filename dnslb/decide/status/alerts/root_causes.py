@@ -99,7 +99,10 @@ def _explains(
     cause: StatusAlert, alike: int, alert: StatusAlert, zones: Mapping[str, ZoneView]
 ) -> bool:
     """Return whether ``cause``, one of ``alike`` alerts of its kind, is about the same thing."""
-    entry, zone = entry_of(cause.kind), alert.subject.partition(" at ")[0]
+    entry, zone = entry_of(cause.kind), alert.subject.partition(" at ")[0].partition(" (")[0]
+    provider = zones[zone].provider if zone in zones else ""
+    # With several providers, a provider's own alerts end with its name in parentheses.
+    subject = cause.subject.removesuffix(f" ({provider})")
     if entry.by_error:
         # The zone's error may wrap the refusal, e.g. after a partial write.
         error = (cause.facts or NO_FACTS).provider_error
@@ -108,11 +111,9 @@ def _explains(
         case "outage":
             return False  # `OutageGrouper` knows which outage an alert belongs to.
         case "zone":
-            return cause.subject == zone
+            return subject == zone and (alert.severity, cause.severity) != ("critical", "warning")
         case "provider":
-            provider = zones[zone].provider if zone in zones else ""
-            server = f"{DNS_SERVER} ({provider})" if provider else DNS_SERVER
-            return cause.subject in (server, provider_alert_subject(provider))
+            return subject in (DNS_SERVER, "file-reload-command", provider_alert_subject(provider))
         case "host" if entry_of(alert.kind).scope == "host":
             return cause.subject == alert.subject
     return alike == 1

@@ -43,6 +43,17 @@ ONE_OF_TWO = {
             "broken-zone-file a.org, not-published a.org at ns1, not-published b.org at ns1",
             "a.org b.org at ns1",
         ),
+        (
+            "broken-zone-file a.org (x), old-zone-served a.org (x), old-zone-served b.org (y)",
+            "a.org (x) b.org (y)",
+        ),
+        (
+            (
+                "reload-failed file-reload-command (x), old-zone-served a.org (x), "
+                "not-published a.org at ns1, not-published b.org at ns1"
+            ),
+            "file-reload-command (x) b.org at ns1",
+        ),
     ],
 )
 def test_alerts_explained_by_a_root_cause_are_grouped_under_it(rows: str, told: str) -> None:
