@@ -59,7 +59,8 @@ class AlertOracle:
             if copy.balancer.is_paused:  # Row: "`force-up`, a pause".
                 continue
             for problem, since, limit_s in self._problems(copy, oracle.bounds[copy.name.fqdn]):
-                self._began[problem] = began.get(problem, now)
+                # A problem that is not certain yet may have been interrupted.
+                self._began[problem] = now if since > now else began.get(problem, now)
                 due = max(since, self._began[problem], self._watched_from(copy)) + limit_s
                 if due + SLACK_S + oracle.patience_s < now:
                     self.overdue.append(problem)
@@ -202,6 +203,8 @@ class AlertOracle:
         named = subject | {about.get("name"), *about.get("names", ())}
         if alert["kind"] == "held-withdrawal" and alert["subject"] != "more":
             named.add(alert["group"]["label"])
+        if alert["kind"] == "outage" and about.get("held"):  # It lists only its first names.
+            named |= {one.key for one in copies if self._oracle.obstacles.of[one].may_be_held}
         return (
             [one for one in copies if one.key in named]
             or [one for one in copies if one.key.removeprefix(f"{one.name.label}.") in subject]

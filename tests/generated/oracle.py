@@ -209,7 +209,12 @@ class Oracle:
 
     def _note_obstacles(self, copy: Copy, bounds: Bounds, published: set[str]) -> None:
         world, balancer, obstacles = self.world, copy.balancer, self.obstacles
-        if bounds.usable_from > world.now():
+        usable_from = bounds.usable_from
+        if copy.name.fqdn in world.outdated_names:
+            # The member with the old file judges the name without its new endpoints.
+            old = (one.value for one in balancer.listed if one.listed_changed == LONG_AGO)
+            usable_from = min((bounds.required.get(value, NEVER) for value in old), default=NEVER)
+        if usable_from > world.now():
             obstacles.note(Obstacle.NONE_HEALTHY, copy)
         self._note_ownership(copy, published, bounds)
         if self.history(copy).ownership == "unmanaged":
