@@ -146,17 +146,7 @@ def _describe_address(
     if address in view.published:
         if not wanted:
             return f"{shown} is still in DNS for {name}{_because(status, name)}"
-        if withdraws:
-            why = view.sentence
-            if view.rule == "keep":
-                why = "every endpoint is down or drained, so it is the last resort"
-            why += _switch_advice(view)
-            return f"{shown} stays in DNS for {name} despite the {command.kind}: {why}"
-        text = f"{shown} {'is still' if was else 'is now'} in DNS for {name}"
-        mine = (one for one in view.endpoints if one.endpoint.address == address)
-        if all(one.counts_as == "dead" for one in mine):
-            return f"{text}, although it is down; see dnslbctl why {name}"
-        return text
+        return _describe_selected(view, command, address, was_published=was)
     if wanted:
         return f"{shown} is not yet in DNS for {name}{_because(status, name)}"
     if was:
@@ -165,6 +155,24 @@ def _describe_address(
         already = "is" if before.get(name) is None else "was already"
         return f"{shown} {already} out of DNS for {name}"
     return f"{shown} stays out of DNS for {name}: {_why_not_desired(view, address)}"
+
+
+def _describe_selected(
+    view: LoadBalancerView, command: Command, address: str, *, was_published: bool
+) -> str:
+    """Describe an address that is in DNS, and is meant to be."""
+    shown, name = address.removesuffix("."), view.name
+    if command.kind in ("drain", "force-down"):
+        why = view.sentence
+        if view.rule == "keep":
+            why = "every endpoint is down or drained, so it is the last resort"
+        why += _switch_advice(view)
+        return f"{shown} stays in DNS for {name} despite the {command.kind}: {why}"
+    text = f"{shown} {'is still' if was_published else 'is now'} in DNS for {name}"
+    mine = (one for one in view.endpoints if one.endpoint.address == address)
+    if all(one.counts_as == "dead" for one in mine):
+        return f"{text}, although it is down; see dnslbctl why {name}"
+    return text
 
 
 def _switch_advice(view: LoadBalancerView) -> str:
