@@ -59,9 +59,11 @@ class Release:
         self, *argv: str, stderr: IO[bytes], environ: Mapping[str, str] = os.environ
     ) -> subprocess.Popen[bytes]:
         """Start the release's daemon."""
-        modules = ("dnslb.cli.main", "dnslb.election.raft.lease")
+        modules = ("dnslb.cli.main", "dnslb.election.raft.consensus.lease")
         if self.name == "0.1.0":
             modules = ("dnslb.daemon.main", "dnslb.election.raft.timings")
+        elif self.version < "0.4.0":
+            modules = ("dnslb.cli.main", "dnslb.election.raft.lease")
         # With -c and -m, Python imports from the working directory first.
         command = [sys.executable, "-c", _DAEMON, *modules, *argv]
         return subprocess.Popen(
