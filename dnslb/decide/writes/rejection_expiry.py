@@ -8,6 +8,9 @@ for every endpoint. Until then, as after a restart or a leader change, the rejec
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.work_queues import WorkQueue
@@ -42,7 +45,7 @@ def lapsed_rejections(
 
     def has_lapsed(rejection: Approval) -> bool:
         name, kind = rejection.lb, rejection.kind
-        if name in unmanaged and kind in ("first-contact", ""):
+        if (name, kind) in unmanaged:
             # Otherwise the record could be adopted, which would apply the rejected change.
             return False
         if not name:
@@ -59,8 +62,14 @@ def lapsed_rejections(
         return is_known(name, kind)
 
     held = writer.queue.held
-    # A rejection without a name, from a release before 0.4.0, may be about any unmanaged record.
-    unmanaged = {
-        name for one in held.values() if one.kind == "first-contact" for name in (one.lb, "")
-    }
+    unmanaged = _unmanaged_subjects(held.values())
     return [id_ for id_, one in operator.dropped.items() if id_ not in held and has_lapsed(one)]
+
+
+def _unmanaged_subjects(held: Iterable[HeldChange]) -> set[tuple[str, str]]:
+    """Return the name and kind of every rejection that may be about a record that is unmanaged."""
+    subjects: set[tuple[str, str]] = {
+        (one.lb, one.kind) for one in held if one.kind == "first-contact"
+    }
+    # Releases before 0.4.0 stored neither, so their rejections may be about any such record.
+    return subjects | {("", "")} if subjects else subjects
