@@ -59,6 +59,8 @@ class Override:
     """
     is_for_later_name: bool = False
     """Whether ``lb`` got the address after the command, so that no safety check included it."""
+    check: str = ""
+    """The id of the endpoint that a URL or port selected, if ``endpoint`` is only its address."""
     match: OverrideMatch = ""
     """What the override matches in the current configuration (`decide.state.override_tracking`).
 

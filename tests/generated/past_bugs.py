@@ -223,4 +223,15 @@ PAST_BUGS = {
         (START, Step("override", 2, WWW, "drain", select="site"), fail(1, wait=50)),
         sites=2,
     ),
+    "the URL that drained a CNAME target cannot clear it after the check changes": Scenario(
+        1,
+        www(1, 2, source="cname"),
+        (
+            START,
+            Step("override", 2, WWW, "drain", 3, select="url"),
+            Step("edit_check", 2, WWW, wait=3),
+            Step("drain_wait", 2, WWW, wait=0, select="url"),
+            AWAIT_DRAIN,
+        ),
+    ),
 }

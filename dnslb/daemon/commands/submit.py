@@ -156,8 +156,8 @@ class DaemonOperations:
     def _current_selector(self, subject: str) -> str:
         """Normalize a selector, replacing a check that is gone with its override's address."""
         selector, overrides = normalize_selector(subject), self._status.value.operator.overrides
-        former = (one for one in overrides.values() if one.has_lost_check)
-        selected = (o for o in former if Endpoint.from_id(o.endpoint).matches_selector(selector))
+        former = (one for one in overrides.values() if one.has_lost_check or one.check)
+        selected = (o for o in former if selector in Endpoint.from_id(o.check or o.endpoint).names)
         return next((one.target for one in selected), selector)
 
     async def _wait_propagated(

@@ -202,9 +202,8 @@ def _override(
         listed = [(b, endpoint) for b, endpoint in found if endpoint.address in b.dampers]
         _check_drains(listed, command.insist, context)
     keys = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in found)
-    overrides = _mark_inheritable(
-        _build_overrides(command, kind, keys, context, now), command, found
-    )
+    overrides = _with_checks(_build_overrides(command, kind, keys, context, now), command, found)
+    overrides = _mark_inheritable(overrides, command, found)
     # A force-up also replaces what its addresses carry over from checks that they no longer have.
     replaced = {
         one.key: one
@@ -230,9 +229,12 @@ def _former_endpoints(context: CommandContext) -> list[Target]:
     """
     found = [(b, one) for b in context.balancers.values() for one in b.lb.removed]
     for (name, subject), one in sorted(context.operator.overrides.items()):
-        is_former = one.match != "check" and one.kind != "force-up" and one.site is None
-        if is_former and name in context.balancers:
-            found.append((context.balancers[name], _endpoints_of(context, name, subject)[0]))
+        if one.kind == "force-up" or one.site or (balancer := context.balancers.get(name)) is None:
+            continue
+        if one.check and balancer.lb.policy.is_cname:
+            found.append((balancer, Endpoint.from_id(one.check)))
+        elif one.match != "check":
+            found.append((balancer, _endpoints_of(context, name, subject)[0]))
     return found
 
 
@@ -286,6 +288,15 @@ def _build_overrides(
         replace(shared, lb=lb, endpoint=subject, decided_for=providers[plain_name(lb)])
         for lb, subject in keys
     )
+
+
+def _with_checks(
+    overrides: tuple[Override, ...], command: Command, found: list[Target]
+) -> tuple[Override, ...]:
+    """Record the selected check where the key lacks it, for a `clear` after it is gone."""
+    selector = normalize_selector(command.subjects[0])
+    checks = {(b.lb.name, one.address): one.id for b, one in found if one.address != selector}
+    return tuple(replace(one, check=checks.get(one.key, "")) for one in overrides)
 
 
 def _mark_inheritable(
@@ -523,12 +534,14 @@ def _clear_site(site: str, command: Command, context: CommandContext) -> Accepte
 def _endpoints_of(context: CommandContext, lb: str, id_: str) -> list[Endpoint]:
     """Return the endpoints that an override's endpoint id or address stands for.
 
-    If none is configured any more, one is reconstructed from ``id_``.
+    If none is configured any more, one is reconstructed from ``id_``. `Override.check` comes last.
     """
     balancer = context.balancers.get(lb)
     endpoints = balancer.lb.endpoints if balancer is not None else ()
     found = [one for one in endpoints if id_ in (one.id, one.address)]
-    return found or [Endpoint.from_id(encode_subject(id_))]
+    override = context.operator.overrides.get((lb, id_))
+    selected = [Endpoint.from_id(override.check)] if override and override.check else []
+    return [*(found or [Endpoint.from_id(encode_subject(id_))]), *selected]
 
 
 def _pause_scope(command: Command, context: CommandContext) -> str:

@@ -10,8 +10,15 @@ import pytest
 from dnslb.control.serializers import active_command_messages, override_message
 from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.loadbalancer import (
+    ANY_ADDRESS,
+    Endpoint,
+    EndpointSource,
+    LoadBalancer,
+    cname_endpoint,
+)
 from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import CommandKind, Override, SetOverrides
 from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.status import StatusAlert
@@ -256,3 +263,18 @@ def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
     world.feed(EndpointsDiscovered({"new.example.net.": (Target(TWO),)}))
     assert world.status.loadbalancers[WWW].total == 2
     assert run(world).dns(WWW) == run(world, ONE).dns(WWW) == (ONE,)
+
+
+def test_url_of_an_earlier_check_still_selects_the_override_of_a_cname_target() -> None:
+    def cname(port: int) -> LoadBalancer:
+        hosts = ("a.example.net.", "b.example.net.")
+        checks = {h: Monitor.from_url(f"tcp://{h}:{port}", may_resolve=True) for h in hosts}
+        targets = (cname_endpoint(WWW, Endpoint(m, h), h) for h, m in checks.items())
+        return balancer(WWW, *targets, record="CNAME")
+
+    world = started(cname(80))
+    assert world.command("force-down", "tcp://a.example.net:80").ok
+    assert reload(world, cname(8080)).command("force-down", "a.example.net:80").ok
+    assert not world.command("clear", "a.example.net:81").ok
+    assert world.command("clear", "a.example.net:80").ok
+    assert not world.state.operator.overrides
