@@ -157,7 +157,9 @@ groups:
           kind!~"raft-no-leader|kubernetes|lease-state|lease-stuck"})
         labels: {severity: critical, cause: "", instance: ""}
         annotations:
-          summary: "{{ $labels.subject }}: {{ $labels.title }} ({{ $labels.job }})"
+          summary: >-
+            {{ if ne $labels.subject "dnslb" }}{{ $labels.subject }}: {{ end -}}
+            {{ $labels.title }} ({{ $labels.job }})
           description: >-
             First reported by {{ $labels.instance }}.
             {{- with $labels.cause }} Cause: {{ . }}{{ end }}
@@ -172,7 +174,9 @@ groups:
           kind!~"held-(first-contact|wildcard|configuration|drift)"})
         labels: {severity: warning, cause: "", instance: ""}
         annotations:
-          summary: "{{ $labels.subject }}: {{ $labels.title }} ({{ $labels.job }})"
+          summary: >-
+            {{ if ne $labels.subject "dnslb" }}{{ $labels.subject }}: {{ end -}}
+            {{ $labels.title }} ({{ $labels.job }})
           description: >-
             First reported by {{ $labels.instance }}.
             {{- with $labels.cause }} Cause: {{ . }}{{ end }}

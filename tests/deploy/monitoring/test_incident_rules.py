@@ -260,6 +260,27 @@ def test_rule_keeps_its_labels_of_040_and_gives_the_cause(
     assert "{{ . }}" in rule["annotations"]["description"].partition("with $labels.cause")[2]
 
 
+@pytest.mark.parametrize(
+    ("subject", "summary"), [("www", "www: zone not found"), ("dnslb", "zone not found")]
+)
+def test_general_rule_shows_the_title_the_instance_and_the_cause(
+    tmp_path: Path, subject: str, summary: str
+) -> None:
+    labels = {"kind": "no-zone", "title": "zone not found", "subject": subject}
+    annotations = alerting_rules(RULES)["DnslbNeedsSomebody"]["annotations"] | {
+        "summary": f"{summary} (dnslb)",
+        "description": "First reported by a. Cause: {{ text }}",
+        "manual": "docs/reference/alerts.md#no-zone",
+    }
+    expected = {
+        "exp_labels": {"job": "dnslb", "severity": "critical", "incident": "i1", **labels},
+        "exp_annotations": annotations,
+    }
+    check = {"alertname": "DnslbNeedsSomebody", "eval_time": "0s", "exp_alerts": [expected]}
+    inputs = member("a", "1") | {incident(cause="{{ text }}", **labels): "1"}
+    run_promtool(tmp_path, inputs, alert_rule_test=[check])
+
+
 def alerting_rules(path: Path) -> dict[str, Any]:
     (group,) = yaml.safe_load(path.read_text())["groups"]
     return {rule["alert"]: rule for rule in group["rules"] if "alert" in rule}
