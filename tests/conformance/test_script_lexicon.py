@@ -48,7 +48,6 @@ from tests.doubles.hosted.record_services import (
     Vultr,
 )
 
-pytest.importorskip("lexicon")
 SCRIPT = Path(__file__).parents[2] / "docs/deploy/exec/lexicon"
 BOTH = rrset(WWW, "192.0.2.1", "192.0.2.2")
 
@@ -72,6 +71,10 @@ class ScriptInProcess(DnsCommand):
             except (SystemExit, requests.HTTPError) as error:
                 code = 1
                 stderr.write(str(error))
+            finally:
+                # These aliases warn when touched, and Hypothesis inspects every loaded module.
+                for alias in ("cli", "discovery", "parser"):
+                    sys.modules.pop(f"lexicon.{alias}", None)
         return CapturedOutput(code, stdout.getvalue().encode(), stderr.getvalue().encode())
 
     def _send(self, request: Any, **_: object) -> requests.Response:
