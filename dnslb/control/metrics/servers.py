@@ -22,8 +22,8 @@ def unavailable_servers(status: Status) -> dict[tuple[str, str], int]:
         for down in lb.down_addresses
     )
     uses.update(
-        (status.display_name(override.lb, override.endpoint), override.kind)
-        for override in status.operator.overrides.values()
-        if override.kind != "force-up"
+        (one.target.removesuffix("."), one.kind)
+        for one in status.operator.overrides.values()
+        if one.kind != "force-up"
     )
     return dict.fromkeys(heapq.nsmallest(SERVERS_MAX, uses, key=lambda key: (-uses[key], key)), 1)
