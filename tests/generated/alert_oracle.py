@@ -156,7 +156,7 @@ class AlertOracle:
         counted = {
             copy
             for copy, count in failed.items()
-            if copy.key in listed and count <= _omitted_addresses(listed[copy.key])
+            if copy.key in listed and count <= _omitted(listed[copy.key])
         }
         left = [one for one in left if not (one.problem == "failed" and one.copy in counted)]
         # The status lists 100 alerts of each kind, and counts the rest.
@@ -172,7 +172,13 @@ class AlertOracle:
 
     def explains(self, alert: Alert, overdue: Overdue) -> bool:
         """Return whether an alert is about the name, and names the address, if there is one."""
-        if not _is_right_kind(alert, overdue) or alert["subject"] != overdue.copy.key:
+        if not _is_right_kind(alert, overdue):
+            return False
+        if overdue.problem == "unchecked":  # One alert lists all such names.
+            unchecked = {one.copy.key for one in self.overdue if one.problem == "unchecked"}
+            unnamed = unchecked - _words(alert["sentence"])
+            return overdue.copy.key not in unnamed or len(unnamed) <= _omitted(alert)
+        if alert["subject"] != overdue.copy.key:
             return False
         return overdue.problem != "failed" or overdue.value in _words(alert["sentence"])
 
@@ -216,14 +222,15 @@ class AlertOracle:
 def _is_right_kind(alert: Alert, overdue: Overdue) -> bool:
     kinds = {
         "all-down": ("failover-blocked", "all-down"),
+        "unchecked": ("leader-lacks-name",),
         "disputed": ("failover-blocked", "possibly-down"),
     }.get(overdue.problem, ("failover-blocked",))
     return alert["kind"] in kinds and alert["severity"] in overdue.severities
 
 
-def _omitted_addresses(alert: Alert) -> int:
-    """Return N for a sentence that begins with "A, B, C and N more are down"."""
-    found = re.match(r"(?:\S+ )+?and (\d+) more are down", alert["sentence"])
+def _omitted(alert: Alert) -> int:
+    """Return N for a sentence that begins with "A, B, C and N more are"."""
+    found = re.match(r"(?:\S+ )+?and (\d+) more are ", alert["sentence"])
     return int(found[1]) if found else 0
 
 

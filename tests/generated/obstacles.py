@@ -32,13 +32,14 @@ class Obstacle(Enum):
     NEVER_PASSED = "the address has never passed its auto-detected check", _BLOCKED
     NONE_HEALTHY = "no address is healthy", f"all-down outage {_BLOCKED}"
     UNMANAGED = "the record is unmanaged", _BLOCKED
-    OTHER_FILE = "the leader's configuration is not the active one", f"all-down outage {_BLOCKED}"
+    OTHER_FILE = "the leader's configuration is not the active one", f"leader-lacks-name {_BLOCKED}"
     GUARD = "the withdrawal limit", f"held-withdrawal outage {_BLOCKED}"
     NO_LEADER = "no instance holds the lease", "raft-no-leader raft-slow"
     LEADER_CUT_OFF = "only the leader cannot reach the provider", _UNREACHABLE
     SLOW_CALLS = "a provider call hangs, or waits for the rate limit", _BLOCKED
     PROVIDER_FAILS = "the provider fails", f"{_UNREACHABLE} reload-failed old-zone-served"
     ONE_REFUSAL = "the provider refuses a write that also has other changes", _ERRORS
+    REFUSED_ADDRESS = "the provider refuses the withdrawal itself, or every replacement", _ERRORS
     REFUSED = "the provider refuses the withdrawal itself", f"{_ERRORS} {_BLOCKED}"
     NAME_SERVER = "a name server does not apply the change", _BLOCKED
     PAUSE = "`force-up`, a pause", ""
@@ -129,7 +130,7 @@ class Obstacles:
             self.note(Obstacle.NAME_SERVER, copy)
         for value in faults.refused_values & bounds.forbidden.keys():
             excuses.refused_at, excuses.refused_until[value] = now, now + REFUSAL_RETRY_S_MAX
-            self.note(Obstacle.ONE_REFUSAL, copy)
+            self.note(Obstacle.REFUSED_ADDRESS, copy, REFUSAL_RETRY_S_MAX)
 
     # ---------------------------------------------------------------------------------- the guard
 

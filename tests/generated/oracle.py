@@ -137,9 +137,9 @@ class Oracle:
     def on_edit(self, copy: Copy, before: set[str], after: set[str]) -> None:
         """Note that another tool has changed a name's records."""
         now, down = self.world.now(), self.bounds[copy.name.fqdn].down
-        is_restored = any(down.get(value, NEVER) < now for value in after - before)
+        down_from = min((down.get(value, NEVER) for value in after - before), default=NEVER)
         reads_s = len(copy.provider.zones) if copy.provider.kind in HOSTED else 0
-        noticed = now + (max(RESTORED_S, reads_s) if is_restored else ZONE_READ_S)
+        noticed = min(max(now, down_from) + max(RESTORED_S, reads_s), now + ZONE_READ_S)
         history = self.history(copy)
         history.noticed_by |= dict.fromkeys(before ^ after, noticed)
         # dnslb owns RRsets, not names, and gives up those that it deletes (rule 3.3).

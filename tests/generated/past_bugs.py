@@ -234,4 +234,61 @@ PAST_BUGS = {
             AWAIT_DRAIN,
         ),
     ),
+    "restarts of other servers renew the wait for the anchors": Scenario(
+        1,
+        (*www(1, 2), Name("jobs", tuple(range(3, 14)))),
+        (
+            Step("start", wait=0.5),
+            *(fail(server, wait=2) for server in (3, 2, *range(4, 13))),
+        ),
+        anchors=True,
+    ),
+    "the only published address is down while the standby is unknown": Scenario(
+        1,
+        www(1, standby=(2,)),
+        (
+            START,
+            Step("agent_fault", target="a2", how="stop", wait=0),
+            Step("agent_fault", 2, "a1", "blind", 60),
+            fail(1),
+        ),
+        agents=2,
+    ),
+    "an unknown address with a down vote raises no warning": Scenario(
+        1, www(1, 2), (START, Step("agent_fault", 2, "a1", "blind")), agents=1
+    ),
+    "a restored address goes unnoticed without verification": Scenario(
+        1, www(1, 2), (START, fail(2), Step("edit", 2, WWW, "restore")), "exec", verifies=False
+    ),
+    "a leader with an old file does not check a new name": Scenario(
+        1,
+        (*www(1, 2), Name("new", (3, 4), later=True)),
+        (START, Step("hold_back"), Step("grow"), Step("transfer", target="outdated"), fail(3)),
+        members=3,
+    ),
+    "a private subzone gets the records": Scenario(
+        1,
+        (Name("www.eu", (1, 2), existing="same"),),
+        (START, fail(2)),
+        "route53",
+        leftover="private-subzone",
+    ),
+    "the guard holds the failback after a short failure": Scenario(
+        1,
+        tuple(Name(f"n{n}", (1 + n % 2,), standby=(2 - n % 2,)) for n in range(10)),
+        (Step("start", wait=10), fail(1, wait=5), Step("recover", 1)),
+        guard=True,
+    ),
+    "a refused address keeps a recovered one out": Scenario(
+        1,
+        www(1, 2),
+        (
+            START,
+            Step("refuse", 3, WWW, wait=0),
+            Step("replace", 0, WWW, "3", 60),
+            fail(2),
+            Step("recover", 2),
+        ),
+        "cloudflare",
+    ),
 }

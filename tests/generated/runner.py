@@ -396,11 +396,16 @@ class Runner:
         if len(self.running) > 1 and is_ready:
             self.oracle.on_leader_change()
             outdated = self.world.outdated_member
-            arguments = [outdated] if step.target == "outdated" and outdated in self.running else []
-            body = {"command": "leadership_transfer", "arguments": arguments}
+            is_named = step.target == "outdated" and outdated in self.running
+            body = {"command": "leadership_transfer", "arguments": []}
+            if is_named:
+                arguments = [outdated, f"127.0.0.{outdated[1]}:7000"]
+                body = {"command": "leadership_transfer_to_server", "arguments": arguments}
             status, reply = await self.installation.request(self.running[0], "raft", body)
             self.log(f"transfer: {status} {reply}")
-            self.oracle.is_leader_outdated = bool(arguments) and status == 200
+            if is_named and status != 200 and await self._leader() != outdated:
+                raise Violation("command", f"the transfer returned {status}: {reply}")
+            self.oracle.is_leader_outdated = is_named
             self._watch_closely_until = self.world.now() + 8
 
     # ---------------------------------------------------------------------------- the providers

@@ -36,7 +36,10 @@ class WriteTimes(NamedTuple):
 
 
 def write_times(scenario: Scenario, provider: Provider, backlog: Backlog) -> WriteTimes:
-    """Row: "a provider call hangs, or waits for the rate limit"."""
+    """Return the time limits behind a backlog.
+
+    Row: "other work at the provider". Row: "a provider call hangs, or waits for the rate limit".
+    """
     zones, names = max(1, backlog.zones), backlog.names
     if provider.kind in HOSTED:
         return WriteTimes(UNFENCED_S + 2 * zones, WRITE_S + 2 + zones + names / 20)
