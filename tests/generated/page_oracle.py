@@ -75,6 +75,8 @@ class _Page:
     causes: set[Cause] = field(default_factory=set)
     """What was wrong in the world when it was sent."""
     is_truncated: bool = False
+    is_delayed: bool = False
+    """Whether the receiver delayed it. It then only counts the alerts that had ended."""
 
 
 class PageOracle:
@@ -184,10 +186,13 @@ class PageOracle:
             return
         is_new = message["id"] not in self._pages
         page = self._pages.get(message["id"]) or _Page(message["title"], at, at)
+        page.is_delayed |= at <= self._retried_by
         problems = [one for one in message["problems"] if one["severity"] == "critical"]
         page.named |= {_key(one) for one in problems if one["kind"] != "outage"}
-        if any(one["kind"] == "outage" for one in problems):
-            page.named |= {("all-down", word) for word in _words(message["title"]) if "." in word}
+        names = _words(message["title"]) & {copy.key for copy in self._world.copies.values()}
+        for title, kind in (("outage ", "all-down"), ("failover blocked ", "failover-blocked")):
+            if message["title"].startswith(title):
+                page.named |= {(kind, name) for name in names}
         page.families |= set(map(_family, problems))
         page.words |= _words(message["text"])
         page.causes |= {one for one, seen in self._cause_seen.items() if seen > at - PAGE_S}
@@ -198,7 +203,7 @@ class PageOracle:
         self._pages[message["id"]] = page
 
     def _require_reason(self, page: _Page) -> None:
-        is_delayed = page.at <= self._retried_by
+        is_delayed = page.is_delayed
         since = (self._fault_began if is_delayed else page.at) - PAGE_S - POLL_S - self._slack_s
         # An isolated member's status cannot be seen.
         seen = dict(self._family_seen)
@@ -247,7 +252,11 @@ class PageOracle:
                 before.linked.alert["since"] == one.alert["since"] or _has_lasted(before)
             )
             first = before.first if before and is_same else now
-            self._waiting[key] = _Sighting(one, self._causes_of(one), first, now)
+            # An alert can outlast its root, and still follows from it.
+            keys = one.keys | before.linked.keys if before and is_same else one.keys
+            self._waiting[key] = _Sighting(
+                one._replace(keys=keys), self._causes_of(one), first, now
+            )
         for key, one in list(self._waiting.items()):
             if pages := [page for page in self._pages.values() if _covers(page, one)]:
                 pages[-1].covered.add(key)
@@ -295,6 +304,8 @@ def _covers(page: _Page, sighting: _Sighting) -> bool:
     """Return whether a page names an alert, or has its cause."""
     linked, family = sighting.linked, _family(sighting.linked.root)
     if not (linked.keys.isdisjoint(page.named) and linked.keys.isdisjoint(page.covered)):
+        return True
+    if page.is_delayed and sighting.last < page.at and family in page.families:
         return True
     may_omit = family in (_OUTAGE, _PROVIDER) or page.is_truncated
     return may_omit and family in page.families and sighting.causes <= page.causes
