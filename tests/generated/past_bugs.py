@@ -291,4 +291,9 @@ PAST_BUGS = {
         ),
         "cloudflare",
     ),
+    "a force-down that takes a name down joins the page of an earlier outage": Scenario(
+        1,
+        (Name("staging", (1,)), *www(1, 2)),
+        (START, fail(1, 40), Step("override", 2, WWW, "force-down", 60)),
+    ),
 }

@@ -144,6 +144,8 @@ def _outage_effect(
     if (view := status.loadbalancers.get(subject)) is None:
         return Problem(row)
     origins = frozenset(one.site or one.address for one in view.down_addresses)
+    # An override that takes the last healthy address out is a cause of its own.
+    origins |= {address for address, _ in view.overridden_up}
     failed_mono = max((one.at_mono for one in view.down_addresses), default=-math.inf)
     return Problem(row, name=subject, origins=origins, failed_mono=failed_mono)
 
