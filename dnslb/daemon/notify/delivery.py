@@ -244,8 +244,6 @@ def _describe(message: Notification) -> list[str]:
         others = f" and {plural(incident.others, 'other alert')}" if incident.others else ""
         began = format_time(incident.since_wall)
         return [f"resolved: {incident.title}{others}; first raised at {began}"]
-    if not message.rows:  # Another leader opened the incident, and this one has no alerts yet.
-        return [f"{incident.severity}: {incident.title}", f"  {incident.summary}"]
     labels = {(row.kind, row.subject): label_of(row) for row in message.rows}
     shown = grouped(linked_alert_message(row, ()) for row in message.rows)
     lines: list[str] = []

@@ -141,7 +141,7 @@ class IncidentLog:
     def due(self, now: Now, remind_s: float | None = None) -> Iterator[Notification]:
         """Yield the notifications that are due, until each is reported as `delivered`."""
         for one in self._incidents.values():
-            rows = self._rows.get(one.id, ())
+            rows = self._rows.get(one.id) or (_stored_row(one),)
             if not one.problems:
                 yield Notification(one, "resolved")
             elif one.unsent:
@@ -189,9 +189,12 @@ class IncidentLog:
                 continue
             self._seen_mono[key] = max(self._seen_mono[key], now.mono)
         if ended := {key for key, mono in self._seen_mono.items() if now.mono - mono >= GONE_S}:
-            for one in self.incidents:
+            for one in [self._incidents[id_] for id_ in {members[key][0] for key in ended}]:
                 lasting = tuple(p for p in one.problems if p[:2] not in ended)
-                self._incidents[one.id] = replace(one, problems=lasting)
+                # A cause that has left the incident is notified again if it recurs.
+                firing = [self._problems[p[:2]] for p in lasting if p[:2] in self._problems]
+                evidence = tuple(e for e in one.evidence if any(e in p.evidence for p in firing))
+                self._incidents[one.id] = replace(one, problems=lasting, evidence=evidence)
 
     def _join_causes(self, keys: Iterable[Key], now: Now) -> dict[Key, str | None]:
         """Add problems to the incidents of their causes, and return those that must be notified.
@@ -240,7 +243,7 @@ class IncidentLog:
         if problem.row.kind != Kind.OUTAGE:
             return False
         keys = (p[:2] for p in incident.problems)
-        alike = [k for k in keys if k in self._problems and _same_row(self._problems[k], problem)]
+        alike = [k for k in keys if (p := self._problems.get(k)) and _same_row(p.row, problem.row)]
         return bool(alike) and problem.origins <= {one for k in alike for one in self._origins[k]}
 
     def _add(self, incident: Incident, keys: Iterable[Key], now: Now) -> None:
@@ -266,7 +269,7 @@ class IncidentLog:
             return False
         if problem.severity == "critical":
             return True
-        if _same_row(first, problem):
+        if _same_row(first.row, problem.row):
             return first.severity == "warning" or self._shares_origin(problem, waiting)
         is_alike = (first.severity, due[0]) == ("warning", other[0])
         return is_alike and self._hold_down.left_s(other, "warning") <= CRITICAL_S
@@ -282,13 +285,19 @@ class IncidentLog:
         id_ = escalates or self._shared_id(first.kind) or digest(now.wall, *keys[0])
         before = self._incidents.get(id_)
         earlier = before.problems if before else ()
+        if escalates:  # Warnings that only started together with this one leave its incident.
+            rows = self._rows_of(keys)
+            ours = {k for k, p in self._problems.items() if any(_same_row(p.row, r) for r in rows)}
+            earlier = tuple(p for p in earlier if p[:2] in ours)
         rows = self._rows_of(dict.fromkeys([*keys, *(p[:2] for p in earlier)]))
         others = sum(max((row.facts or NO_FACTS).omitted, 1) for row in rows) - 1
         evidence = {one for key in keys for one in self._problems[key].evidence}
         incident = Incident(
             id_,
             first.severity,
-            before.since_wall if before and earlier else min(row.since_wall for row in rows),
+            before.since_wall
+            if before and before.problems
+            else min(row.since_wall for row in rows),
             first.sentence + (f" (and {plural(others, 'other alert')})" if others else ""),
             earlier,
             title=label_of(first),
@@ -315,8 +324,16 @@ class IncidentLog:
         return tuple(map(_shown_row, alike.values()))
 
 
-def _same_row(one: Problem, other: Problem) -> bool:
-    return (one.row.kind, one.row.subject) == (other.row.kind, other.row.subject)
+def _same_row(one: StatusAlert, other: StatusAlert) -> bool:
+    return (one.kind, one.subject) == (other.kind, other.subject)
+
+
+def _stored_row(one: Incident) -> StatusAlert:
+    """Return the root cause of an incident whose alerts this leader has not seen yet."""
+    step, facts = "run dnslbctl status", NO_FACTS._replace(shown_subject=one.subject)
+    return StatusAlert(
+        one.severity, one.kind, one.subject, one.since_wall, one.summary, step, facts=facts
+    )
 
 
 def _shown_row(alike: Sequence[Problem]) -> StatusAlert:

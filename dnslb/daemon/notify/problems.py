@@ -15,8 +15,10 @@ from dnslb.model.views.status import MORE, NO_FACTS, Severity, Status, StatusAle
 Key = tuple[str, str]
 """The identity of an alert: its kind and subject."""
 
-_REFUSING_ZONES_MAX = 3
+_SEPARATE_ZONES_MAX = 3
 """If more zones than this fail, they have a common cause even if the provider refuses each."""
+_SEPARATE_AFTER_S = 60.0
+"""A zone that still worked this long after another one had failed has a cause of its own."""
 _UNLISTED_NAMES: Key = (Kind.ALL_DOWN, MORE)
 _QUOTES_PROVIDER = (Kind.ZONE_ERROR, Kind.ZONE_ERRORS, Kind.ZONE_UNKNOWN, Kind.FAILOVER_BLOCKED)
 
@@ -51,7 +53,8 @@ def problems_in(status: Status) -> dict[Key, Problem]:
 
     Held changes are keyed by RRset, because a change gets a new id whenever its addresses change.
     """
-    alerts = _without_summaries_of_refusals(status)
+    separate = _separate_failures(status)
+    alerts = _without_summaries(status, separate)
     urgent = [row for row in alerts if row.severity != "info" and row.kind != Kind.OUTAGE]
     if not urgent:
         return {}
@@ -67,7 +70,8 @@ def problems_in(status: Status) -> dict[Key, Problem]:
             name = held[row.subject].name if row.subject in held else row.subject
             found[key_of(row)] = _outage_effect(root, row.severity, row.kind, name, status)
         elif root.kind != Kind.OUTAGE:
-            problem = found.get(key_of(root)) or Problem(root, evidence=_evidence(root, status))
+            problem = found.get(key_of(root))
+            problem = problem or Problem(root, evidence=_evidence(root, status, separate))
             if row is not root:
                 # The warnings that a blocked failover covers are its obstacles, not its effects.
                 obstacles = {digest(*key_of(row))} if root.kind == Kind.FAILOVER_BLOCKED else set()
@@ -84,12 +88,30 @@ def digest(*parts: object) -> str:
     return hashlib.blake2b(" ".join(map(str, parts)).encode(), digest_size=8).hexdigest()
 
 
-def _without_summaries_of_refusals(status: Status) -> Sequence[StatusAlert]:
-    """Return the alerts, with a few zones that refuse updates as separate causes."""
+def _separate_failures(status: Status) -> dict[str, str]:
+    """Return the provider of each zone whose failure is unrelated to the provider's oldest one."""
+    rows = (r for r in status.attention if r.kind == Kind.ZONE_ERROR and r.subject in status.zones)
+    oldest: dict[str, StatusAlert] = {}
+    separate = {}
+    for row in sorted(rows, key=lambda row: row.since_wall):
+        zone = status.zones[row.subject]
+        first = oldest.setdefault(zone.provider, row)
+        worked_wall = max(zone.last_read_wall or 0.0, zone.last_success_wall or 0.0)
+        worked_s = min(worked_wall, row.since_wall) - first.since_wall
+        if worked_s > _SEPARATE_AFTER_S and zone.error != status.zones[first.subject].error:
+            separate[zone.name] = zone.provider
+    return separate
+
+
+def _without_summaries(status: Status, separate: Mapping[str, str]) -> Sequence[StatusAlert]:
+    """Return the alerts, with a few zones that refuse updates or failed separately as causes."""
     alerts: Sequence[StatusAlert] = status.attention
     for summary in (row for row in status.attention if row.kind == Kind.ZONE_ERRORS):
         zones = [r for r in alerts if r.kind == Kind.ZONE_ERROR and r.part_of == summary.subject]
-        if len(zones) <= _REFUSING_ZONES_MAX and any(r.facts and r.facts.is_refusal for r in zones):
+        has_own_cause = any(
+            r.subject in separate or (r.facts and r.facts.is_refusal) for r in zones
+        )
+        if has_own_cause and len(zones) <= _SEPARATE_ZONES_MAX:
             rest = (row for row in alerts if row is not summary)
             unlinked = (
                 r._replace(part_of=None) if r.part_of == summary.subject else r for r in rest
@@ -118,20 +140,22 @@ def _with_roots(
         yield row, roots.get(cause or "") or indirect.get(cause or "") or row
 
 
-def _evidence(row: StatusAlert, status: Status) -> frozenset[str]:
+def _evidence(row: StatusAlert, status: Status, separate: Mapping[str, str]) -> frozenset[str]:
     """Return what identifies the cause of a provider's failure, whichever alert reports it.
 
     That is the server that does not respond, or the error of a refusal. Other errors vary between
-    attempts and zones, so they only identify the provider.
+    attempts and zones, so they only identify the provider, unless the zone failed separately.
     """
-    facts = row.facts or NO_FACTS
+    facts, provider = row.facts or NO_FACTS, row.subject.partition(" at ")[2]
+    if row.kind == Kind.ZONE_ERRORS and provider in separate.values():
+        return frozenset()  # It quotes only the oldest failure.
     if facts.server or not facts.provider_error:
         return frozenset({digest(facts.server)} if facts.server else ())
-    if facts.is_refusal or row.kind not in _QUOTES_PROVIDER:
-        return frozenset({digest(facts.provider_error)})
     view = status.loadbalancers.get(row.subject)
     zone = status.zones.get(row.subject) or status.zones.get((view and view.zone) or "")
-    provider = zone.provider if zone else row.subject.partition(" at ")[2]
+    if facts.is_refusal or row.kind not in _QUOTES_PROVIDER or (zone and zone.name in separate):
+        return frozenset({digest(facts.provider_error)})
+    provider = zone.provider if zone else provider
     return frozenset({digest(facts.provider_error), digest("provider", provider)})
 
 

@@ -360,11 +360,6 @@ def test_settings_name_the_installation_and_link_the_manual() -> None:
     assert (plain["manual"], plain["problems"][0]["next"]) == ("", step)
 
 
-def test_incident_without_current_alerts_is_described_by_its_summary() -> None:
-    text = build_payload(Notification(INCIDENT, "firing"), "fra-1", 0.0)["text"]
-    assert text == "critical: outage (www) [fra-1]\n  www is down: a & b"
-
-
 # ------------------------------------------------------------------------------------- commands
 
 

@@ -7,13 +7,14 @@ from collections.abc import Iterable
 
 import pytest
 
+from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.hold_down import CRITICAL_S, WARNING_S
 from dnslb.daemon.notify.incidents import GONE_S, START_S, IncidentLog, Notification
 from dnslb.daemon.notify.problems import problems_in
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import DNS_SERVER, AlertFacts, Severity, StatusAlert
+from dnslb.model.views.status import DNS_SERVER, AlertFacts, Severity, StatusAlert, ZoneView
 from tests.doubles.operations import picture
 
 DOWN, SILENT = ("all-down", "www"), ("agent-silent", "fra-1")
@@ -28,6 +29,7 @@ class Scene:
     def __init__(self, stored: Iterable[Incident] = ()) -> None:
         self.mono = 1000.0
         self.rows: dict[tuple[str, str], StatusAlert] = {}
+        self.zones: dict[str, ZoneView] = {}
         self.messages: list[Notification] = []
         self.broken = False
         self.remind_s: float | None = None
@@ -56,7 +58,8 @@ class Scene:
     def wait(self, seconds: float) -> list[str]:
         """Advance time, and return the notifications that were sent meanwhile."""
         before = len(self.messages)
-        problems = problems_in(picture(attention=link_to_root_causes(self.rows.values(), {})))
+        alerts = link_to_root_causes(self.rows.values(), self.zones)
+        problems = problems_in(picture(attention=alerts, zones=self.zones))
         for _ in range(round(seconds)):
             self.mono += 1
             self.log.update(problems, self.now)
@@ -199,6 +202,31 @@ def test_escalated_warning_is_sent_again_under_its_id_and_only_once(scene: Scene
         assert scene.wait(2 * GONE_S) == []
 
 
+@pytest.mark.parametrize("other_escalates", [True, False])
+def test_escalated_warning_leaves_the_other_warnings_of_its_kind(scene, other_escalates) -> None:
+    first, other = ("certificate-ends", "a"), ("certificate-ends", "b")
+    scene.begin(first, other, severity="warning")
+    scene.wait(WARNING_S)
+    scene.begin(first)
+    assert scene.wait(CRITICAL_S) == ["firing a: certificate-ends"]
+    assert scene.wait(WARNING_S) == ["firing b: certificate-ends"]
+    if other_escalates:
+        scene.begin(other)
+        assert scene.wait(CRITICAL_S) == ["firing b: certificate-ends"]
+    scene.end(first)
+    assert scene.wait(GONE_S) == ["resolved a: certificate-ends"]
+
+
+def test_cause_that_has_left_an_open_incident_pages_when_it_recurs(scene: Scene) -> None:
+    scene.begin(DOWN)
+    scene.begin(SERVER, server="ns1:53")
+    scene.wait(CRITICAL_S)
+    scene.end(SERVER)
+    assert scene.wait(2 * GONE_S) == []
+    scene.begin(SERVER, server="ns1:53")
+    assert scene.wait(CRITICAL_S) == [f"firing {DNS_SERVER}: server-silent"]
+
+
 def test_alert_more_severe_than_overflow_entry_is_notified(scene: Scene) -> None:
     scene.begin(("zone-error", "more"), ("zone-error", "a"), severity="warning")
     scene.wait(WARNING_S + 1)
@@ -266,6 +294,29 @@ def test_second_zone_has_its_own_incident_only_if_the_provider_refuses(scene, is
     assert scene.wait(2 * GONE_S) == ["resolved example.org: zone-error"] * is_refusal
 
 
+@pytest.mark.parametrize(
+    ("count", "has_worked", "error", "sent"),
+    [
+        (1, True, "error 2", ["firing zone0: zone-error"]),
+        (5, True, "error 2", ["firing zones: zone-errors"]),
+        (5, True, "error 1", []),
+        (5, False, "error 2", []),
+    ],
+)
+def test_zone_that_worked_while_another_failed_pages(scene, count, has_worked, error, sent) -> None:
+    def fail(zone: str, worked_wall: float, error: str) -> None:
+        scene.zones[zone] = ZoneView(zone, worked_wall, None, False, 1, error, None)
+        scene.begin(("zone-error", zone), provider_error=error)
+
+    began = scene.mono
+    fail("example.org", began, "error 1")
+    scene.wait(300)
+    scene.begin(("zone-errors", "zones"), provider_error="error 1")
+    for number in range(count):
+        fail(f"zone{number}", scene.mono if has_worked else began, error)
+    assert scene.wait(300) == sent
+
+
 def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(scene) -> None:
     scene.begin(BLOCKED)
     scene.wait(30)
@@ -314,6 +365,11 @@ def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(scene:
     later = Scene(scene.log.incidents)
     assert later.wait(1) == ["firing www: all-down"]
     assert later.messages[0].id == message.id
+    assert [row[:5] for row in later.messages[0].rows] == [row[:5] for row in message.rows]
+    assert build_payload(later.messages[0], "b", 0.0)["text"].splitlines()[:2] == [
+        "critical: all endpoints down (www) [b]",
+        "  www: all-down",
+    ]
 
 
 def test_escalation_during_a_delivery_is_not_lost(scene: Scene) -> None:

@@ -23,8 +23,8 @@ A, B, C, D = (f"192.0.2.{n}" for n in range(1, 5))
 class Stage:
     """A healthy installation whose messages are collected once a second."""
 
-    def __init__(self, *balancers, **options) -> None:
-        self.world = world = World(settings(*balancers, **options)).start()
+    def __init__(self, *balancers, zones=("example.org",), **options) -> None:
+        self.world = world = World(settings(*balancers, **options), zones).start()
         world.vote_all("up")
         world.wait(70)
         self.log = IncidentLog((), world.now.later(-START_S))
@@ -128,6 +128,27 @@ def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(kind):
     assert stage.wait(70) == []
     stage.world.refuse_writes(None)
     stage.world.command("sync")
+    assert stage.wait(GONE_S + 10) == ["resolved zone error (example.org)"]
+
+
+def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monkeypatch):
+    zones = ("example.org", "staging.test")
+    stage = Stage(balancer(WWW, A, B), balancer("www.staging.test", C), zones=zones)
+    world, read, broken = stage.world, stage.world._read, {"staging.test"}
+
+    def read_unless_broken(zone, names):
+        return Failure("temporary", f"get {zone} failed") if zone in broken else read(zone, names)
+
+    monkeypatch.setattr(world, "_read", read_unless_broken)
+    world.command("sync")
+    assert stage.wait(90) == ["firing zone error (staging.test)"]
+    world.command("sync")
+    stage.wait(5)
+    broken.add("example.org")
+    world.command("sync")
+    assert stage.wait(30) == ["firing zone error (example.org)"]
+    broken.remove("example.org")
+    world.command("sync")
     assert stage.wait(GONE_S + 10) == ["resolved zone error (example.org)"]
 
 
