@@ -74,13 +74,16 @@ class AlertOracle:
     def _problems(self, copy: Copy, bounds: Bounds) -> Iterator[tuple[Overdue, float, float]]:
         """Yield each problem of a name, when it is certain at the earliest, and its time limit."""
         world, oracle, name = self._world, self._oracle, copy.name
+        # Row: "the leader lacks a name of the active configuration".
         if name.fqdn in world.outdated_names and oracle.is_leader_outdated and name.later:
             if all(one.listed_changed == LONG_AGO for one in copy.balancer.entries.values()):
                 yield Overdue(copy, "unchecked"), LONG_AGO, GUARANTEE_S
             return
         if bounds.down:
             yield from self._failures(copy, bounds)
-            if not world.outdated_member:  # Otherwise some agents may or may not have a vote.
+            # The agents of an outdated member may or may not have a vote.
+            # Row: "no majority, or inconclusive checks".
+            if not world.outdated_member:
                 yield from self._unknown_addresses(copy)
 
     def _failures(self, copy: Copy, bounds: Bounds) -> Iterator[tuple[Overdue, float, float]]:
@@ -89,11 +92,13 @@ class AlertOracle:
         if not self._world.scenario.is_verified(copy.provider):
             at_secondary = at_provider
         # dnslb has no check for an address that is only in an unmanaged record.
+        # Row: "the record is unmanaged".
         is_managed = history.ownership == "managed"
         checked = {
             one.value for one in copy.balancer.entries.values() if one.is_listed or is_managed
         }
         is_written = self._world.faults[copy.provider].outage == "reload"
+        # Row: "a name server does not apply the change".
         verified_s = VERIFY_TIMEOUT_S + oracle.times(copy, is_urgent=False).write_s
         for value in (at_provider | at_secondary) & checked & bounds.failed.keys():
             since = max(bounds.failed[value], history.noticed_by.get(value, LONG_AGO))
@@ -119,6 +124,7 @@ class AlertOracle:
         page_s = max(expected.page_interval_s(balancer, server) for server in balancer.entries)
         interval_s = page_s if balancer.is_bare else copy.name.interval or 1
         # The votes of an agent that has stopped count until its last report expires.
+        # Row: "too few agents report".
         lag_s = 10 + interval_s + (REPORT_MAX_AGE_S if world.stopped_agents else 0)
         since = lag_s + max(
             max(

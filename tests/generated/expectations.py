@@ -17,14 +17,23 @@ REPORT_MAX_AGE_S, UP_AFTER_S = 45, 3
 """Defaults from the configuration reference."""
 SLACK_S = 2
 DETECTION_S = 25
-"""Auto-detection waits for each server to respond, or to time out twice."""
+"""Auto-detection waits for each server to respond, or to time out twice.
+
+Row: "the address has never passed its auto-detected check".
+"""
 ANCHORS_S = 5
 """Row: "a failure waits for the anchors"."""
 AGENT_SYNC_S = 10
-"""The standalone agents' ``--sync-interval``, and the longest time until they reconnect."""
+"""The standalone agents' ``--sync-interval``, and the longest time until they reconnect.
+
+Row: "the first round of checks".
+"""
 SOURCE_LAG_S = {"file": 3, "nodes": 2, "service": 2, "host": 8, "srv": 8}
 DNS_SOURCE_REMOVAL_S = 100
-"""An address that is missing from DNS responses is only removed after several (rule 3.11)."""
+"""An address that is missing from DNS responses is only removed after several.
+
+Row: "a removed address waits for its replacement".
+"""
 
 
 @dataclass

@@ -20,17 +20,22 @@ from tests.generated.write_times import Backlog, WriteTimes, write_times
 
 GUARANTEE_S = 30
 STALE_WRITE_S = 12
-"""How long a write may be under way after the facts that caused it have changed."""
+"""How long a write may be under way after the facts that caused it have changed.
+
+Row: "other work at the provider".
+"""
 HANDOVER_S = 45
 """Row: "only the leader cannot reach the provider"."""
 PRIMARY_WAIT_S = 10
-"""A new name waits this long for a source that may provide a primary (rule 3.3)."""
+"""How long a new name waits for a source that may provide a primary. Row: "a standby waits"."""
 REFUSED_ADDITION_S = 30
 """A first publication backs off after one refusal. Row: "the provider refuses"."""
 RESTORED_S = 22
 """Row: "another tool puts a withdrawn address back"."""
 ZONE_READ_S = 310
-"""Any other edit is noticed at the next ``zone-sync-interval-download``."""
+"""The next ``zone-sync-interval-download``. It applies to the edits that keep no failed address in
+DNS, which are outside the guarantee and so have no row.
+"""
 
 Served = Callable[[str, Provider], tuple[set[str], set[str]]]
 """Returns what a provider's primary and secondary name server return for a name."""
@@ -142,7 +147,8 @@ class Oracle:
         noticed = min(max(now, down_from) + max(RESTORED_S, reads_s), now + ZONE_READ_S)
         history = self.history(copy)
         history.noticed_by |= dict.fromkeys(before ^ after, noticed)
-        # dnslb owns RRsets, not names, and gives up those that it deletes (rule 3.3).
+        # dnslb owns RRsets, not names, and gives up those that it deletes.
+        # Row: "the record is unmanaged".
         if not {*map(record_type, after)} <= {*map(record_type, before)}:
             history.ownership, history.written_types = "unmanaged", set()
 
@@ -171,6 +177,7 @@ class Oracle:
             history.published_at[value] = now
             if bounds.forbidden.get(value, NEVER) < old_news:
                 raise Violation("published", f"{change}, but {value} must not be published")
+        # Row: "no address is healthy".
         may_be_empty = copy.name.when_all_down == "none" and bounds.usable_from > old_news
         if not after and not may_be_empty:
             raise Violation("empty", change)
@@ -212,6 +219,7 @@ class Oracle:
         usable_from = bounds.usable_from
         if copy.name.fqdn in world.outdated_names:
             # The member with the old file judges the name without its new endpoints.
+            # Row: "the leader's configuration is not the active one".
             old = (one.value for one in balancer.listed if one.listed_changed == LONG_AGO)
             usable_from = min((bounds.required.get(value, NEVER) for value in old), default=NEVER)
         if usable_from > world.now():
@@ -290,7 +298,7 @@ class Oracle:
             if rule == "stuck" and self._has_to_stay(copy, bounds, published, value):
                 history.excused_at[value] = now
             elif value in self.world.faults[copy.provider].refused_values:
-                continue
+                continue  # Row: "the provider refuses the withdrawal itself, or every replacement".
             elif now > self._deadline(copy, rule, value, since):
                 text = f"{copy.key} has {listed(published)} instead of {listed(bounds.ideal)}"
                 self.late.append(Violation(rule, f"{text}, with no obstacle to changing {value}"))
@@ -298,7 +306,10 @@ class Oracle:
                 self.is_settled &= excuses.blocked_at == now
 
     def _has_to_stay(self, copy: Copy, bounds: Bounds, published: set[str], value: str) -> bool:
-        """Return whether the guard holds an address, or all of its replacements are refused."""
+        """Return whether the guard holds an address, or all of its replacements are refused.
+
+        Row: "the withdrawal limit". Row: "the provider refuses the withdrawal itself".
+        """
         now, excuses = self.world.now(), self.obstacles.of[copy]
         if value in excuses.held:
             return True
