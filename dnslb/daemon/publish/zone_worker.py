@@ -370,7 +370,7 @@ class ZoneWorker:
         self._on_jobs_changed()
 
     def recall_nowait(self) -> None:
-        """Cancel the zone's unsent plan, whether it is queued or already being prepared."""
+        """Cancel the zone's queued plan, and the calls that the running one has not made yet."""
         self._clear_slot(_CANCELLED_MESSAGE)
         self._is_cancelled = True
         self._on_jobs_changed()
@@ -392,11 +392,9 @@ class ZoneWorker:
         rank = Rank.FAILOVER if self._is_expedited else min(ranks, default=Rank.SCAN)
         self._context.queue.rerank(self._turn, rank)
         # A newer failover that repeats all changes of the running write gains nothing by ending it.
-        self._turn.is_displaced = (
-            isinstance(running, Plan)
-            and queued is not None
-            and queued.is_failover
-            and not running.keys <= queued.keys
+        self._turn.is_displaced = isinstance(running, Plan) and (
+            self._is_cancelled
+            or (queued is not None and queued.is_failover and not running.keys <= queued.keys)
         )
         self._wakeup.set()
 
@@ -429,7 +427,7 @@ class ZoneWorker:
                 await self._wakeup.wait()
             async with self._context.queue.slot(self._turn):
                 if self._jobs:  # A plan may have been cancelled meanwhile.
-                    self._running = self._jobs.popleft()
+                    self._running, self._is_cancelled = self._jobs.popleft(), False
                     self._on_jobs_changed()
                     await self._do(self._running)
             self._running = None
@@ -437,7 +435,6 @@ class ZoneWorker:
 
     async def _do(self, job: Job) -> None:
         if isinstance(job, Plan):
-            self._is_cancelled = False
             outcome = await self._write(job)
             self._context.tell(WriteEnded(outcome))
             for part in outcome.parts():
@@ -574,9 +571,11 @@ class ZoneWorker:
         return Failure("temporary", sentence, jitter=context.jitter())
 
     def _refuses(self, plan: Plan, token: FencingToken | None = None) -> str | None:
+        if self._is_cancelled:
+            return _CANCELLED_MESSAGE
         if self._turn.is_displaced:
             return _POSTPONED.sentence
-        return _CANCELLED_MESSAGE if self._is_cancelled else self._context.gate.refuses(plan, token)
+        return self._context.gate.refuses(plan, token)
 
     async def _send(
         self, plan: Plan, token: FencingToken, prepared: PreparedWrite, took_s: float
@@ -614,9 +613,12 @@ def _split_into_batches(plan: Plan, batch_max: int) -> list[Plan]:
 def _to_outcome(
     plan: Plan, done: list[WriteReceipt], failed: Mapping[RRsetKey, Failure], took_s: float
 ) -> WriteOutcome:
+    # A deletion waits for its name's other changes, so they fail, and back off, as one.
+    deleted = {change.key.name for change in plan.changes if change.after is None}
+    shared = {k.name: one for k, one in failed.items() if k.name in deleted and one.kind != "gated"}
     groups: dict[Failure, list[RRsetKey]] = {}
     for key, failure in failed.items():
-        groups.setdefault(failure, []).append(key)
+        groups.setdefault(shared.get(key.name, failure), []).append(key)
     result = _merge_receipts(done) if done else min(groups, key=lambda one: one.kind == "gated")
     others = tuple((one, tuple(keys)) for one, keys in groups.items() if one is not result)
     return WriteOutcome(plan, result, took_s, others)

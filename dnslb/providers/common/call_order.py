@@ -112,7 +112,7 @@ class Turn:
         self._queue = queue
         self.rank = Rank.READ
         self.is_displaced = False
-        """Whether a failover in the same zone waits for this write, which must send no more."""
+        """Whether this write must send no more: it is cancelled, or a failover waits for it."""
         self.patient_until_mono = math.inf
         """When the current job stops giving way; infinite until it first does."""
 

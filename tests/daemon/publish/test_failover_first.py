@@ -167,6 +167,44 @@ async def test_each_failed_set_has_its_own_error(autojump_clock: MockClock, suff
         assert f"{label}.{ZONE} A' exited with 1: rejected" in part.result.sentence
 
 
+@pytest.mark.parametrize("ahead", [0, 9], ids=["same batch", "next batch"])
+async def test_deletion_that_waits_for_a_failed_set_shares_its_failure(
+    autojump_clock: MockClock, ahead: int
+) -> None:
+    """Otherwise the controller sees an untried change, and repeats the write without back-off."""
+    old, new = RRsetKey(f"bad.{ZONE}", "A"), RRsetKey(f"bad.{ZONE}", "AAAA")
+    others = creating(*(f"app{number}" for number in range(ahead)))
+    move = (
+        Change(old, RRset(old, 60, ("192.0.2.1",)), None, "", "health", "it is down"),
+        Change(new, None, RRset(new, 60, ("2001:db8::1",)), "", "health"),
+    )
+    plan = replace(others, changes=(*others.changes, *move))
+    async with running() as daemon:
+        daemon.script.records[old.name] = ["192.0.2.1"]
+        daemon.workers[ZONE].apply_nowait(plan)
+        await trio.sleep(60)
+    failed = daemon.outcome_of(plan).parts()[-1]
+    assert failed.plan.keys == {old, new}
+    assert failed.result.is_isolated
+
+
+async def test_write_that_is_cancelled_while_it_gives_way_makes_no_further_call(
+    autojump_clock: MockClock,
+) -> None:
+    plan = creating("a", "b")
+    async with running() as daemon:
+        daemon.workers[ZONE].apply_nowait(plan)
+        await trio.sleep(2.5)
+        daemon.workers[OTHERS[0]].apply_nowait(failover("www", zone=OTHERS[0]))
+        await trio.sleep(1)
+        daemon.workers[ZONE].recall_nowait()
+        await trio.sleep(60)
+        assert results(daemon.outcome_of(plan)) == {"a": "written", "b": "gated"}
+        daemon.workers[ZONE].apply_nowait(creating("c"))
+        await trio.sleep(60)
+    assert f"c.{ZONE}" in daemon.script.records
+
+
 @pytest.mark.parametrize("job", ["write", "read"])
 async def test_other_zones_make_no_call_during_a_failover(
     autojump_clock: MockClock, job: str
