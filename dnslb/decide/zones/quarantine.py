@@ -205,7 +205,8 @@ class RefusalQuarantine:
             return []
         lane = min(lanes, key=lambda one: (one.is_routine, one.stage))
         batch = self._next_batch(lane, lanes[lane])
-        if not lane.is_routine and (new := lanes.get(_Lane(True, _Stage.NEW))):
+        # Overdue changes join only a first attempt, because they may be what makes it fail.
+        if lane == _Lane(False, _Stage.NEW) and (new := lanes.get(_Lane(True, _Stage.NEW))):
             # Take the last ones, which a routine write in flight is least likely to be writing.
             since = self._pending_since_mono
             overdue = [one for unit, one in new.items() if now.mono - since[unit] >= OVERDUE_S]

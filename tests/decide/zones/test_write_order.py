@@ -31,6 +31,7 @@ from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"
 A, B, C, D = (f"192.0.2.{number}" for number in range(1, 5))
+V6 = "2001:db8::1"
 REFUSED = Failure("refused", "not allowed")
 SERVFAIL = Failure("temporary", "SERVFAIL")
 FAILED_SET = Failure("unknown", "'set' exited with 1", is_isolated=True)
@@ -46,10 +47,17 @@ class Provider(World):
     bad: Sequence[str] = ()
     failure = REFUSED
     failed_calls = 0
+    sent: tuple[Plan, ...] = ()
 
     def _write(self, plan: Plan) -> WriteEnded:
+        self.sent += (plan,)
         batch = plan.changes[:10] if self.failure.is_isolated else plan.changes
         bad = tuple(c.key for c in batch if not {c.key.name, *c.added}.isdisjoint(self.bad))
+        # A deletion is not sent after a failure at its name, and shares that failure.
+        names = {key.name for key in bad}
+        bad += tuple(
+            c.key for c in batch if not c.after and c.key.name in names and c.key not in bad
+        )
         if not bad:
             return super()._write(plan)
         if not self.failure.is_isolated:
@@ -138,6 +146,30 @@ def test_overdue_changes_join_the_failovers_if_those_never_end() -> None:
         pending = [change for change in pending if change not in others]
         sizes.append(len(others))
     assert sizes == [0] * int(OVERDUE_S) + [1, 1, 1, 0]
+
+
+def test_overdue_changes_that_are_refused_fail_a_failover_only_once() -> None:
+    www, bad = balancer(WWW, A, B), apps(60, C)
+    world = running(www)
+    world.slow = True
+    world.configure(www, *bad)
+    world.wait(OVERDUE_S)
+    world.vote_all({A: "down"})
+    (backlog, failover), world.waiting = world.waiting, []
+    world.bad, world.slow = [lb.name for lb in bad], False
+    world.feed(WriteEnded(WriteOutcome(backlog, POSTPONED)))
+    world.feed(world._write(failover))
+    world.wait(1)
+    assert [len(plan.changes) for plan in world.sent if plan.is_failover] == [2, 1]
+    assert world.dns(WWW) == (B,)
+
+
+def test_rrset_is_deleted_although_the_set_of_its_names_other_rrset_fails() -> None:
+    world = running(balancer(WWW, A, V6))
+    world.bad, world.failure = [C], FAILED_SET
+    world.configure(balancer(WWW, A, C, V6))
+    world.vote_all({V6: "down"})
+    assert (world.dns(WWW), world.dns(WWW, "AAAA")) == ((A,), ())
 
 
 class Recording(World):
