@@ -183,12 +183,14 @@ async def test_text_of_another_record_cannot_break_the_read(linode: LexiconBench
     assert (await linode.provider.read(ZONE, NAMES)).rrsets[BOTH.key] == BOTH
 
 
-@pytest.mark.parametrize("name", ["namecheap", "gandi", "sakuracloud", "auto", "linoed"])
+@pytest.mark.parametrize(
+    "name", ["namecheap", "gandi", "sakuracloud", "dnsimple", "auto", "linoed"]
+)
 async def test_unsafe_provider_is_refused_at_the_first_read(
     linode: LexiconBench, name: str
 ) -> None:
     linode.settings.write_text(f"provider_name: {name}\n")
-    with pytest.raises(ProviderError, match=f"provider '{name}' is not known to change single"):
+    with pytest.raises(ProviderError, match=f"provider '{name}' is not known to list all records"):
         await linode.provider.read(ZONE, NAMES)
 
 
