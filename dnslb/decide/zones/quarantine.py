@@ -78,7 +78,10 @@ class _Suspect:
     attempts: dict[_Attempt, int] = field(default_factory=dict)
     """How often each attempt has failed; 0 if it was only part of a larger refusal."""
     refusals: Counter[str] = field(default_factory=Counter)
-    """For each address that is still to be added, the number of refused writes that had it."""
+    """For each address that is still to be added, the number of refused writes that had it.
+
+    A lasting error of the unit alone counts too, so that its failover is tried without the address.
+    """
     is_refused: bool = False
     """Whether any failure points to the content of the write, and not to an outage."""
     has_prompt_retries: bool = True
@@ -193,7 +196,9 @@ class RefusalQuarantine:
         lanes: dict[_Lane, dict[RRsetKey, Sequence[Change]]] = {}
         for unit, whole in self._units.items():
             suspect, part = self._suspects.get(unit), whole
-            if suspect is not None and suspect.is_refused:
+            if suspect and (
+                suspect.is_refused or (suspect.refusals and unit.name in self.failovers)
+            ):
                 part = reduce_changes(whole, suspect.refusals, is_enough)
             lane = self._lane_of(unit, part)
             is_repeat = suspect is not None and suspect.attempts.get(_attempt(part))
@@ -268,6 +273,8 @@ class RefusalQuarantine:
             suspect.failed_mono = now.mono
             if is_refused:
                 suspect.record_refusal(part)
+            elif lane.stage is _Stage.RETRY and len(units) == 1:
+                suspect.refusals.update(one for change in part for one in change.added)
             # A lasting error of any kind may also be caused by a single unit.
             if (is_refused or lane.stage is _Stage.RETRY) and not failure.is_isolated:
                 suspect.batch_max = (len(units) + 1) // 2

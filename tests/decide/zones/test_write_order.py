@@ -237,6 +237,17 @@ def test_name_with_a_lasting_server_error_is_separated_from_its_batch() -> None:
     assert [world.dns(lb.name) for lb in apps(4, A)] == [(A, B), (B,), (B,), (B,)]
 
 
+@pytest.mark.parametrize("priority", [0, 1], ids=["new address", "standby"])
+def test_address_with_a_lasting_server_error_is_left_out_of_a_failover(priority: int) -> None:
+    other = endpoint(f"tcp://{D}:80", priority=priority)
+    world = running(balancer(WWW, A, other))
+    world.bad, world.failure = [C], SERVFAIL
+    world.configure(balancer(WWW, A, other, endpoint(f"tcp://{C}:80", priority=priority)))
+    world.vote_all({A: "down"})
+    world.wait(25)
+    assert world.dns(WWW) == (D,)
+
+
 def test_failed_set_stays_an_unknown_outcome_and_is_reported_for_its_name_only() -> None:
     world = running(balancer(WWW, A))
     world.bad, world.failure, world.hold_reads = ["app001.example.org"], FAILED_SET, True
