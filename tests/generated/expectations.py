@@ -176,6 +176,7 @@ class Expectations:
         override = entry.override
         if override in ("drain", "force-down"):
             times.append(entry.override_changed + 1)
+        # The last healthy node of an IP version stays (rule 4.3). Row: "no address is healthy".
         if entry.is_cordoned and not override and not self.world.scenario.ipv6:
             times.append(entry.cordon_changed + 3)
         if not entry.is_listed:
