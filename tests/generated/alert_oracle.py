@@ -83,7 +83,7 @@ class AlertOracle:
             yield from self._failures(copy, bounds)
             # The agents of an outdated member may or may not have a vote.
             # Row: "no majority, or inconclusive checks".
-            if not world.outdated_member:
+            if not any(map(world.is_in_outdated_name, copy.balancer.entries)):
                 yield from self._unknown_addresses(copy)
 
     def _failures(self, copy: Copy, bounds: Bounds) -> Iterator[tuple[Overdue, float, float]]:
@@ -217,11 +217,13 @@ class AlertOracle:
             named.add(alert["group"]["label"])
         if alert["kind"] == "outage" and about.get("held"):  # It lists only its first names.
             named |= {one.key for one in copies if self._oracle.obstacles.of[one].may_be_held}
+        # An alert about any other name or zone has no cause.
+        is_general = not any(re.search(r"\.[a-z]+(@|$)", word) for word in subject)
         return (
             [one for one in copies if one.key in named]
             or [one for one in copies if one.key.removeprefix(f"{one.name.label}.") in subject]
             or [one for one in copies if one.provider.name in subject]
-            or list(copies)
+            or list(copies if is_general else ())
         )
 
 

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from tests.generated.scenario import FALLBACK
+from tests.generated.scenario import FALLBACK, record_type
 from tests.generated.world import LONG_AGO, NEVER, Balancer, Entry, World
 
 REPORT_MAX_AGE_S, UP_AFTER_S = 45, 3
@@ -177,11 +177,20 @@ class Expectations:
         if override in ("drain", "force-down"):
             times.append(entry.override_changed + 1)
         # The last healthy node of an IP version stays (rule 4.3). Row: "no address is healthy".
-        if entry.is_cordoned and not override and not self.world.scenario.ipv6:
-            times.append(entry.cordon_changed + 3)
+        if entry.is_cordoned and not override:
+            times.append(max(entry.cordon_changed + 3, self._replaced_from(balancer, entry)))
         if not entry.is_listed:
             times.append(self._removed_from(balancer, entry))
         return min(times)
+
+    def _replaced_from(self, balancer: Balancer, entry: Entry) -> float:
+        """Return from when other addresses of its IP version and priority can take over."""
+        if not self.world.scenario.ipv6:
+            return LONG_AGO
+        kind = record_type(entry.value), entry.priority
+        others = (one for one in balancer.listed if (record_type(one.value), one.priority) == kind)
+        usable = [self.usable_from(balancer, one) for one in others]
+        return _nth(usable, max(1, balancer.name.min_published))
 
     def _removed_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when it must go. Row: "a removed address waits for its replacement"."""
@@ -216,7 +225,10 @@ class Expectations:
     def _static_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return from when a preferred address without a majority may not be withdrawn."""
         world, server = self.world, self.world.servers[entry.server]
-        if entry.priority or entry.is_cordoned or not entry.is_listed or world.outdated_member:
+        if entry.priority or entry.is_cordoned or not entry.is_listed:
+            return NEVER
+        # An outdated member may or may not have a vote. Row: "no majority, or inconclusive checks".
+        if world.is_in_outdated_name(entry.server):
             return NEVER
         is_unknown = world.passes(balancer.name.check, entry.server) is None
         if not is_unknown or entry.override:

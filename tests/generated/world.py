@@ -227,13 +227,15 @@ class World:
     def _results(self, number: int) -> list[bool | None]:
         return [self.passes(check, number) for check in ("http", "tcp", "none")]
 
+    def is_in_outdated_name(self, number: int) -> bool:
+        """Return whether a server belongs to a name that the outdated member has differently."""
+        return any(number in self.balancers[fqdn].entries for fqdn in self.outdated_names)
+
     def _view(self, agent: str, number: int) -> str:
         is_isolated = self.scenario.anchors and self.state_for(agent, ANCHOR) != "up"
         # A standalone agent may get its checks from the outdated member.
         may_be_outdated = agent == self.outdated_member or agent not in self.scenario.member_ids
-        is_unlisted = may_be_outdated and any(
-            number in self.balancers[fqdn].entries for fqdn in self.outdated_names
-        )
+        is_unlisted = may_be_outdated and self.is_in_outdated_name(number)
         has_vote = not (is_isolated or is_unlisted or agent in self.stopped_agents)
         return self.state_for(agent, number) if has_vote else ""
 
