@@ -102,7 +102,7 @@ def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> li
             labels = {Endpoint.from_id(encode_subject(override.endpoint)).label}
     same = (decode_subject(one.id) for one in lb.endpoints if one.label in labels)
     by_address = [override.endpoint] if override.target in lb.addresses else []
-    return [subject for subject in same if subject not in there] or by_address
+    return [subject for subject in same if subject not in there] + by_address
 
 
 def _subjects(lb: LoadBalancer) -> set[str]:

@@ -417,3 +417,14 @@ def test_new_provider_inherits_a_drain_whose_check_has_changed(
     change_check(OUT)
     change_check(*tables)
     assert {*world.status.loadbalancers[names(world)["in"]].desired} == {*ALL[1:]}
+
+
+def test_new_provider_inherits_a_drain_for_both_the_same_check_and_the_same_address() -> None:
+    world = started(OUT)
+    assert world.command("drain", f"{ALL[0]}:80").ok
+    both = configured(OUT, IN)
+    same_check, same_address = endpoint(f"tcp://{ALL[0]}:80", "fd00::1"), f"tcp://{ALL[0]}:443"
+    inside = balancer(f"{WWW}@in", same_check, same_address, *ALL[1:])
+    world.settings = replace(both, loadbalancers=(both.loadbalancers[0], inside))
+    world.feed(SettingsChanged(world.settings))
+    assert {*run(run(world)).status.loadbalancers[names(world)["in"]].desired} == {*ALL[1:]}
