@@ -21,6 +21,7 @@ from dnslb.decide.status import explanations
 from dnslb.decide.status.change_history import DONE_MAX
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.balancers.site_names import site_in
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, Cordon, Override
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
@@ -56,7 +57,10 @@ def _why_record_blocked(status: Status, command: Command, record: Record) -> str
                 f"the drain of {shown} in {name} expired before it had propagated; "
                 f"{_LONGER_DRAIN_ADVICE}"
             )
-        return f"the drain of {shown} in {name} was cleared by another command"
+        return (
+            f"the drain of {shown} in {name} was cleared by another command, or never covered "
+            "that name; see dnslbctl overrides"
+        )
     if view is None:
         if is_in and name not in status.operator.deletions:
             return f"{shown} is still in DNS for {explanations.describe_released(name)}"
@@ -151,8 +155,11 @@ def effective_wall(
             found.append(answered + (0 if is_wanted else PROXY_SETTLE_S))
         elif not is_wanted:
             found += _cache_expiries(record, mine, answered)
-            if (old := status.old_ttls.get(record.key)) is not None:
-                found += (old.until_wall, answered + old.served_ttl)
+            found.append(zone.vanished.get((record.name, record.address), 0.0) if zone else 0.0)
+            # A deleted RRset stores no TTL, so those of the name's other RRsets count too.
+            for rtype in MANAGED_RTYPES:
+                if (old := status.old_ttls.get(RRsetKey(record.name, rtype))) is not None:
+                    found += (old.until_wall, answered + old.served_ttl)
     return max(found)
 
 

@@ -8,7 +8,7 @@ empty discovery sources.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Set as AbstractSet
+from collections.abc import Container, Iterable, Mapping, Set as AbstractSet
 from dataclasses import replace
 
 from msgspec import UNSET
@@ -81,6 +81,17 @@ class RecordMemory:
             old = replace(old, served_ttl=max(old.served_ttl, change.before.ttl))
         if old.served_ttl or old.until_wall > wall:
             self.old_ttls[change.key] = old
+
+    def share_withdrawn(self, key: RRsetKey, owned: Container[RRsetKey]) -> list[RRsetKey]:
+        """Copy an RRset's withdrawn addresses to the others at its name, and return their keys."""
+        if key not in self.withdrawn:
+            return []
+        others = [other for other in _keys_at(key.name) if other != key and other in owned]
+        for other in others:
+            # Sorting puts the latest time of an address last, where it wins.
+            merged = dict(sorted((*self.withdrawn.get(other, ()), *self.withdrawn[key])))
+            self.withdrawn[other] = tuple(merged.items())
+        return others
 
     def complete(self, change: Change, zone: ZoneState, configured: bool | None) -> Change:
         """Return ``change`` with the proxy setting and the attributes that new records need.

@@ -324,12 +324,13 @@ class WriteAheadState:
         """Record that a managed RRset has no records.
 
         The RRset stays owned if an old TTL or attributes of its withdrawn records are remembered,
-        so that they are stored.
+        so that they are stored. Otherwise the name's other RRsets store its withdrawn addresses.
         """
         known = self._owned.get(key)
         if known and (self.remembered.attributes(key) or key in self.remembered.old_ttls):
             self.set_owned(key, OwnedRRset(known.zone, known.ttl, ()))
         else:
+            self._annotate_again(self.remembered.share_withdrawn(key, self._owned))
             self.set_owned(key, None)
 
     def remember(

@@ -71,6 +71,7 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         answered=dict(zone.answered),
         is_answered=zone.is_answered,
         confirmed_wall=zone.confirmed_wall,
+        vanished=zone.vanished,
         silent=zone.silent,
         unconfirmed_names=frozenset(key.name for key in (*zone.keys_in_flight(), *zone.unanswered)),
         proxied=zone.behind_proxy,

@@ -141,6 +141,10 @@ class ZoneState:
     silent: bool = False
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
+    vanished: Mapping[tuple[str, str], float] = field(default_factory=dict)
+    """The names and addresses that a read found removed, with the time until which they may be
+    cached.
+    """
     is_answered: bool = False
     """Whether every reachable name server has returned all records that dnslb manages
     in the zone.
@@ -289,6 +293,8 @@ class ZoneState:
             self.reading = self.reading_is_void = False
             return False
         self.revision += 1
+        if self.rrsets != reading.rrsets:
+            self._note_vanished(reading, now.wall)
         self.rrsets = dict(reading.rrsets)
         self.cnames = dict(reading.cnames)
         self.wildcards = dict(reading.wildcards)
@@ -306,6 +312,14 @@ class ZoneState:
         self.stale = now.mono < self.read_after_mono
         self.read_errors = None
         return True
+
+    def _note_vanished(self, reading: ZoneReading, wall: float) -> None:
+        vanished = {pair: until for pair, until in self.vanished.items() if until > wall}
+        for key, old in self.rrsets.items():
+            if key.name in reading.names and (new := reading.rrsets.get(key)) != old:
+                gone = set(old.values).difference(new.values if new else ())
+                vanished |= {(key.name, address): wall + old.ttl for address in gone}
+        self.vanished = vanished
 
     def _note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
         self.blocked_readings = self.blocked_readings + 1 if blockers else 0

@@ -367,6 +367,8 @@ class ZoneView:
     """Whether the reachable name servers have confirmed all current records."""
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
+    vanished: Mapping[tuple[str, str], float] = field(default_factory=dict)
+    """See `ZoneState.vanished`."""
     answered: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
     """For RRsets where a name server returns other records, the addresses that clients receive."""
     silent: bool = False

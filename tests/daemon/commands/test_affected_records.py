@@ -203,3 +203,37 @@ def test_names_that_the_command_does_not_select_are_only_listed(
     assert waiter.state() == 300
     lines = waiting.describe_propagation(waiter.world.status, waiter.command, waiter.answer)
     assert lines[0] == f"{TWO} is still in DNS for {API}, which this command does not cover"
+
+
+@pytest.mark.parametrize("remaining", [[ONE], []], ids=["edited", "deleted"])
+def test_wait_counts_the_ttl_of_an_address_that_was_removed_by_hand(remaining: list[str]) -> None:
+    waiter = Waiter(BOTH)
+    waiter.world.command("pause")
+    waiter.world.publish(WWW, *remaining, ttl=60)
+    waiter.world.command("sync")
+    waiter.run(10)
+    waiter.drain()
+    assert waiter.state() == pytest.approx(290, abs=2)
+
+
+@pytest.mark.parametrize("ttl", [3600, 60])
+def test_new_leader_waits_for_an_address_whose_rrset_was_deleted(ttl: int) -> None:
+    six = "2001:db8::2"
+    www = balancer(WWW, ONE, six)
+    waiter = Waiter(www, balancer(API, ONE, six, ttl=3600))
+    waiter.reload(www, balancer(API, ONE, ttl=ttl))
+    waiter.restart()
+    waiter.drain(six)
+    assert waiter.state() == pytest.approx(3599, abs=1)
+
+
+def test_name_that_gets_the_address_after_its_absence_fails_the_wait() -> None:
+    waiter = Waiter(BOTH)
+    waiter.drain()
+    waiter.reload(ALONE)
+    waiter.reload(ALONE, SLOW)
+    waiter.run(10)
+    assert waiter.state() == (
+        f"the drain of {TWO} in {API} was cleared by another command, or never covered that name; "
+        "see dnslbctl overrides"
+    )
