@@ -165,11 +165,7 @@ class StatusBuilder:
         yield from self._update_zones(settings, now)
         self._update_changes()
         self._update_released(context.balancers)
-        for name in sorted(self._detector.changed_problems):
-            problem = self._detector.problems.get(name)
-            text = None if problem is None else describe_detection_problem(name, problem)
-            self._alert_list.update_check_detection(name, text)
-        self._detector.changed_problems.clear()
+        self._update_detection_problems()
         agents, sites = agent_views(self._agents), self._sites.views(operator)
         self._restarting = _restarting_agents(agents, settings, now)
         alerts, is_starting = self._agent_alerts(agents, settings, now)
@@ -211,6 +207,13 @@ class StatusBuilder:
             verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_WORDS)},
         )
         return self.newest
+
+    def _update_detection_problems(self) -> None:
+        for name in sorted(self._detector.changed_problems):
+            problem = self._detector.problems.get(name)
+            text = None if problem is None else describe_detection_problem(name, problem)
+            self._alert_list.update_check_detection(name, text)
+        self._detector.changed_problems.clear()
 
     def _update_blocked_failovers(
         self, context: PassContext, votes: VoteCount, evaluated: Collection[str]
