@@ -15,7 +15,7 @@ def label_of(alert: StatusAlert, lb: str | None = None) -> str:
         shown = facts.shown_subject or outage_subject(alert.subject, alert.severity, names)
     elif lb and has_change_id(alert.kind):
         shown += f" for {lb}"
-    elif facts.shown_subject:
+    elif facts.shown_subject not in ("", shown):
         shown = f"{shown} for {facts.shown_subject}" if facts.held else facts.shown_subject
     return alert_label(alert.kind, alert.severity, shown)
 
