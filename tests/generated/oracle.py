@@ -142,7 +142,9 @@ class Oracle:
     def on_edit(self, copy: Copy, before: set[str], after: set[str]) -> None:
         """Note that another tool has changed a name's records."""
         now, down = self.world.now(), self.bounds[copy.name.fqdn].down
-        down_from = min((down.get(value, NEVER) for value in after - before), default=NEVER)
+        # A removed address has no checks after it has left DNS (rule 4.10), so it is not down.
+        checked = (after - before) & {entry.value for entry in copy.balancer.listed}
+        down_from = min((down.get(value, NEVER) for value in checked), default=NEVER)
         reads_s = len(copy.provider.zones) if copy.provider.kind in HOSTED else 0
         noticed = min(max(now, down_from) + max(RESTORED_S, reads_s), now + ZONE_READ_S)
         history = self.history(copy)
