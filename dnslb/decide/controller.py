@@ -400,6 +400,7 @@ class Controller:
             held=self._writer.queue.held,
             owned=self._store.decisions.owned,
             active_config_with=self._writer.active_configuration.after_approving,
+            missing_names=self._writer.active_configuration.missing_names,
             released=self._released_names,
             settings=self._settings,
         )

@@ -8,7 +8,7 @@ uncertain cause is attributed to the configuration, and is held.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from operator import is_
 
 from dnslb.decide.changes.record_diff import RRsetDifference
@@ -241,6 +241,13 @@ class ActiveConfiguration:
         """The active configuration, if this instance leads with a different one."""
         active = self.current if self._last_basis else None
         return active if active is not None and active.digest != self._digest else None
+
+    @property
+    def missing_names(self) -> Collection[str]:
+        """The names that only the active configuration has, if this instance leads without it."""
+        if (active := self.lacking) is None:
+            return frozenset()
+        return active.prints.keys() - self._local_digests.keys() - self._invalid_names
 
     def differs(self, name: str) -> bool:
         """Return whether the active configuration of this load balancer differs from ours."""

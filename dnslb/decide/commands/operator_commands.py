@@ -75,6 +75,8 @@ class CommandContext:
     """A function that returns what the active configuration would be if the operator approved this
     instance's configuration for the given load balancers.
     """
+    missing_names: Collection[str]
+    """The names of the active configuration that this instance's configuration lacks."""
     released: Iterable[str]
     """The names that were released earlier."""
     settings: Settings
@@ -734,9 +736,10 @@ def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCom
     subject = _require_one_argument(command, "the name of one released load balancer")
     name = to_qualified_name(subject)
     owned = {key.name for key in context.owned}
-    if name not in owned:
+    known = owned.union(context.missing_names)
+    if name not in known:
         # Releasing a name can delete its records, so refuse a name that matches several providers.
-        name, *others = context.resolve_names(name, owned) or [name]
+        name, *others = context.resolve_names(name, known) or [name]
         if others:
             names = join_limited([name, *others])
             raise CommandRefused(
@@ -744,19 +747,25 @@ def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCom
             )
     if name in context.balancers:
         raise CommandRefused(f"{name} is still configured; remove it from the configuration first")
-    if name not in owned:
+    if name not in known:
         if not context.resolve_names(name, context.released):
-            _refuse_partial_name(name, owned.union(context.balancers))
+            _refuse_partial_name(name, known.union(context.balancers))
             raise CommandRefused(
                 f"dnslb manages no records at {name}, so there is nothing to release"
             )
         return AcceptedCommand((), f"{name} is already released; dnslb manages no records there")
+    changes: tuple[StateChange, ...] = ()
+    if name in context.missing_names:  # The operator confirms that the removal is intended.
+        changes = (ActivateConfig(context.active_config_with([name])),)
+    if name not in owned:
+        return AcceptedCommand(changes, f"{name} released; dnslb manages no records there", (name,))
     if command.delete:
         request = RequestDeletion(name, Approval(name, command.by, now.wall))
-        return AcceptedCommand((request,), f"requested the deletion of {name}", (name,))
+        return AcceptedCommand((*changes, request), f"requested the deletion of {name}", (name,))
     sentence = f"{name} released: dnslb no longer manages it, and its records stay in DNS"
     # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
-    changes = (RemoveSettledEntries(names=(name,)),) if name in context.operator.deletions else ()
+    if name in context.operator.deletions:
+        changes += (RemoveSettledEntries(names=(name,)),)
     return AcceptedCommand(changes, sentence, forget=(name,))
 
 

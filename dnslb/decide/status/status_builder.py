@@ -342,13 +342,12 @@ class StatusBuilder:
         return alerts
 
     def _unconfigured_name_alerts(self) -> list[StatusAlert]:
-        """Return the alerts for owned names that this leader's configuration does not have."""
-        active = self._active_config.lacking
-        wanted = () if active is None else active.prints
-        removed = (name for name in self._released if name not in wanted)
+        """Return the alerts for owned or active names that this leader's configuration lacks."""
+        missing = self._active_config.missing_names
+        removed = (name for name in self._released if name not in missing)
         alerts = released_name_alerts(removed, self._store.operator, self._zones)
-        if lacking := [name for name in self._released if name in wanted]:
-            alerts.append(leader_lacks_names_alert(lacking))
+        if missing:
+            alerts.append(leader_lacks_names_alert(sorted(missing)))
         return alerts
 
     def _update_balancers(

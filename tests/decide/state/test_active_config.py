@@ -81,6 +81,26 @@ def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(end:
     assert world.kinds() == (["released"] if end == "agreement" else [])
 
 
+def test_name_that_the_leader_lacks_is_critical_before_its_first_write() -> None:
+    before, api = ruled(lb(A, B)), balancer("api.example.org", C, D)
+    before.feed(SettingsChanged(settings(lb(A, B), api, digest="newer")))
+    assert before.dns(api.name) == ()
+    world = heir(before, lb(A, B), digest="old")
+    assert world.kinds() == ["leader-lacks-name"]
+    assert world.command("release", api.name).ok
+    assert world.kinds() == []
+    assert world.state.checkpoint.precedent.digest == "old"
+    assert world.command("release", api.name).ok, "a repeated release succeeds"
+
+
+def test_deleting_a_name_that_the_leader_lacks_removes_it_from_the_active_config() -> None:
+    api = balancer("api.example.org", A, B)
+    world = heir(ruled(lb(A, B), api), lb(A, B))
+    assert world.command("release", api.name, delete=True).ok
+    world.wait(5)
+    assert (world.dns(api.name), world.kinds()) == ((), [])
+
+
 def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() -> None:
     before = ruled(lb(A, B, C))
     before.slow = True

@@ -111,7 +111,7 @@ def leader_lacks_names_alert(names: Sequence[str]) -> StatusAlert:
     """Return the alert for names of the active configuration that the leader does not check."""
     text = (
         f"{join_limited(names)} {is_or_are(names)} in the cluster's active configuration but not "
-        "in the leader's, so failed addresses stay in DNS"
+        "in the leader's, so healthy addresses are not published and failed ones stay in DNS"
     )
     step = (
         "give all Raft voters the same configuration and reload them; if the removal is intended "
