@@ -168,8 +168,10 @@ def _outage_effect(
     if (view := status.loadbalancers.get(subject)) is None:
         return Problem(row)
     origins = frozenset(one.site or one.address for one in view.down_addresses)
-    # An override that takes the last healthy address out is a cause of its own.
-    origins |= {address for address, _ in view.overridden_up}
+    # An override that takes the last healthy address out is a cause of its own, also if the server
+    # is then stopped. Only an address that has failed can be part of its site's failure.
+    for address, site in view.excluded:
+        origins |= {site if site and address in view.down_since else address}
     failed_mono = max((one.at_mono for one in view.down_addresses), default=-math.inf)
     return Problem(row, name=subject, origins=origins, failed_mono=failed_mono)
 

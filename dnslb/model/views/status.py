@@ -207,7 +207,7 @@ class ConfigView(NamedTuple):
 
 
 class DownAddress(NamedTuple):
-    """An address that is down according to the agents' votes, regardless of overrides."""
+    """An address that is down according to the agents' votes, and has no override."""
 
     address: str
     site: str
@@ -261,7 +261,7 @@ class LoadBalancerView:
     sources: tuple[str, ...] = ()
     """The load balancer's discovery sources."""
     down_addresses: tuple[DownAddress, ...] = ()
-    """The addresses that are down according to the agents' votes, regardless of overrides."""
+    """The addresses that are down according to the agents' votes, and have no override."""
     down_since: Mapping[str, float] = field(default_factory=dict)
     """The wall-clock time at which each address that is voted down went down, regardless of
     overrides.
@@ -285,6 +285,8 @@ class LoadBalancerView:
     """The first of ``down_addresses``, with the reason why its check fails."""
     overridden_up: tuple[tuple[str, Override], ...] = ()
     """If the name is down, the addresses that pass their checks, but are drained or forced down."""
+    excluded: tuple[tuple[str, str], ...] = ()
+    """If the name is down, all drained or forced-down addresses, each with its site, if any."""
     flapping: tuple[tuple[str, int], ...] = ()
     """The addresses that are flapping, each with its number of flaps."""
 

@@ -75,6 +75,26 @@ def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
     assert stage.wait(GONE_S + 10) == [f"resolved outage ({WWW})"]
 
 
+@pytest.mark.parametrize("vote", ["up", "down"])
+def test_override_that_takes_a_name_down_pages_during_another_outage(vote):
+    stage = Stage(balancer(API, A), balancer(WWW, A, B))
+    stage.world.vote_all({A: "down"})
+    assert stage.wait(30) == [f"firing outage ({API})"]
+    assert stage.world.command("force-down", B, insist=True).ok
+    assert stage.wait(2) == []
+    stage.world.vote_all({B: vote})
+    assert stage.wait(10) == [f"firing outage ({WWW})"]
+
+
+def test_failed_address_still_belongs_to_its_site_once_it_is_drained():
+    stage = Stage(balancer(API, at("fra", A)), balancer(WWW, at("fra", A), at("fra", B)))
+    stage.world.vote_all({A: "down"})
+    assert stage.wait(10) == [f"firing outage ({API})"]
+    assert stage.world.command("drain", A, lb=WWW).ok
+    stage.world.vote_all({B: "down"})
+    assert stage.wait(30) == []
+
+
 def test_site_that_fails_gradually_is_one_incident():
     addresses = (A, B, C, D)
     stage = Stage(*(balancer(f"n{i}.example.org", at("fra", a)) for i, a in enumerate(addresses)))
