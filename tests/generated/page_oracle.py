@@ -3,7 +3,8 @@
 `AlertOracle` requires the right critical alerts in the status, and this requires that they page.
 
 - ``silent``: a critical alert that lasts 10 s is in a page within 30 s, unless its cause has an
-  open page. A page does not resolve while its alert fires.
+  open page. A page does not resolve while its alert fires. If the receiver fails until an incident
+  has resolved, it must get the resolution.
 - ``false-alarm``: a page has a critical alert, is not a duplicate, and resolves after its alerts.
 
 dnslb's own links between alerts are trusted, except for outages, which it groups by time. Whether a
@@ -181,6 +182,8 @@ class PageOracle:
         if message["state"] == "resolved":
             if (page := self._pages.pop(message["id"], None)) is not None:
                 self._require_ended(page, at)
+            elif message["severity"] == "critical":
+                self._receive_late_resolution(at, message)
             return
         if message["severity"] != "critical":
             return
@@ -201,6 +204,20 @@ class PageOracle:
         if is_new:
             self._require_reason(page)
         self._pages[message["id"]] = page
+
+    def _receive_late_resolution(self, at: float, message: Mapping[str, Any]) -> None:
+        """Accept a resolution in place of a page that the receiver's fault outlasted."""
+        words = _words(message["text"])
+        for key, one in list(self._waiting.items()):
+            # A resolution names the root cause, and only counts the other names and alerts.
+            is_named = not words.isdisjoint((key[1], one.linked.root["subject"], "other"))
+            has_ended = one.last + RESOLVE_S - self._slack_s <= at
+            if is_named and has_ended and self._may_resolve_unsent(one):
+                del self._waiting[key]
+
+    def _may_resolve_unsent(self, sighting: _Sighting) -> bool:
+        """Return whether an alert's incident may resolve before the receiver accepts its page."""
+        return sighting.last + RESOLVE_S <= self._faulty_at + PAGE_S
 
     def _require_reason(self, page: _Page) -> None:
         is_delayed = page.is_delayed
@@ -261,7 +278,8 @@ class PageOracle:
             if pages := [page for page in self._pages.values() if _covers(page, one)]:
                 pages[-1].covered.add(key)
             due = max(one.first, self._faulty_at) + PAGE_S + self._slack_s
-            due = max(one.first, self._faulty_at) + PAGE_S + self._slack_s
+            if self._may_resolve_unsent(one):
+                due = max(due, self._retried_by + self._slack_s)
             if pages or not (key in present or _has_lasted(one)):
                 del self._waiting[key]
             elif _has_lasted(one) and now > due:
