@@ -296,4 +296,14 @@ PAST_BUGS = {
         (Name("staging", (1,)), *www(1, 2)),
         (START, fail(1, 40), Step("override", 2, WWW, "force-down", 60)),
     ),
+    "a server that is forced down and then stopped joins the page of an earlier outage": Scenario(
+        1,
+        (Name("staging", (1,)), *www(1, 2)),
+        (START, fail(1, 40), Step("override", 2, WWW, "force-down", 1), fail(2, 60)),
+    ),
+    "an outage resolves before the receiver recovers": Scenario(
+        1,
+        www(1),
+        (START, Step("receiver", how="error"), fail(1, 30), Step("recover", 1, wait=90)),
+    ),
 }
