@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from itertools import islice
+from typing import NamedTuple
 
 import trio
 
@@ -17,6 +18,7 @@ from dnslb.election.raft.network.peer_messages import (
     RelayedReport,
 )
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.current_time import Now
 from dnslb.model.sanitize_text import bounded_message
 from dnslb.model.votes.health import UNKNOWN, VOTE_WORDS, Report
 from dnslb.net.clock import Clock
@@ -48,6 +50,16 @@ class _PeerMonitors:
     """Our own list of health checks at the time when ``places`` was computed."""
 
 
+class _Received(NamedTuple):
+    """A relayed report as it arrived, which may have votes for health checks that we lack."""
+
+    peer: str
+    lists: _PeerMonitors
+    """A copy of the lists that were exchanged with the peer at that time."""
+    message: RelayedReport
+    at: Now
+
+
 @dataclass(eq=False)
 class ReportRelay:
     """Relays health reports between members, so that a new leader knows endpoint health at once.
@@ -64,6 +76,7 @@ class ReportRelay:
     _newest: dict[str, Report] = field(default_factory=dict)
     _arrived: dict[str, Report] = field(default_factory=dict)
     _heard: dict[str, Report] = field(default_factory=dict)
+    _received: dict[str, _Received] = field(default_factory=dict)
     _filled: trio.Event = field(default_factory=trio.Event)
     _monitors: Watched[MonitorList] | None = None
     _gone_at: dict[str, float] = field(default_factory=dict)
@@ -130,10 +143,12 @@ class ReportRelay:
             return
         if message.agent not in self._arrived and len(self._arrived) >= AGENTS_MAX:
             return
-        report = self._to_report(peer, one, message, self._monitors.value)
+        now = self.clock.now()
+        report = self._to_report(_Received(peer, one, message, now), self._monitors.value)
         self._arrived[message.agent] = report
         if message.agent in self._heard or len(self._heard) < AGENTS_MAX:
             self._heard[message.agent] = report
+            self._received[message.agent] = _Received(peer, replace(one), message, now)
         self._filled.set()
 
     @property
@@ -145,9 +160,8 @@ class ReportRelay:
         """
         return tuple(self._heard.values())
 
-    def _to_report(
-        self, peer: str, one: _PeerMonitors, message: RelayedReport, ours: MonitorList
-    ) -> Report:
+    def _to_report(self, received: _Received, ours: MonitorList) -> Report:
+        peer, one, message, now = received
         if one.places is None or one.placed is not ours:
             theirs = {id_: index for index, id_ in enumerate(one.ids)}
             # If the peer does not know a check's full id, try its id without the service. Older
@@ -165,7 +179,6 @@ class ReportRelay:
             for place in places
         )
         here = {place: index for index, place in enumerate(places) if place is not None}
-        now = self.clock.now()
         return Report(
             agent=message.agent,
             monitors=ours,
@@ -185,6 +198,29 @@ class ReportRelay:
 
     async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
         self._monitors = monitors
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._follow, monitors, monitors.revision)
+            await self._deliver_arrivals(deliver)
+
+    async def _follow(self, monitors: Watched[MonitorList], revision: int) -> None:
+        """Deliver a report again, with its age, if it has votes for checks that were added here.
+
+        A peer that reloaded first has already sent them, and its next report may be 10 s away.
+        """
+        while True:
+            await monitors.wait_changed(revision)
+            revision, ours = monitors.revision, monitors.value
+            for agent, received in self._received.items():
+                last = self._heard[agent]
+                if last.cut_off or last.monitors is ours:
+                    continue
+                report = self._to_report(received, ours)
+                votes = zip(ours.monitors, report.votes, strict=True)
+                if any(v != UNKNOWN and one not in last.monitors.index_of for one, v in votes):
+                    self._heard[agent] = self._arrived[agent] = report
+                    self._filled.set()
+
+    async def _deliver_arrivals(self, deliver: Deliver) -> None:
         while True:
             with trio.CancelScope(deadline=min(self._gone_at.values(), default=math.inf)):
                 await self._filled.wait()

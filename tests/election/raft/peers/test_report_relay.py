@@ -102,6 +102,34 @@ async def test_votes_are_matched_by_monitor_id_if_the_monitor_lists_differ(
     assert not got.complete, "it says nothing about one of ours"
 
 
+@pytest.mark.parametrize("is_gone", [False, True])
+async def test_votes_that_arrived_before_a_reload_count_for_the_checks_that_it_adds(
+    autojump_clock: Clock, is_gone: bool
+) -> None:
+    relay = ReportRelay(FakeClock(), lambda peer, aside: None)
+    ours = Watchable(MonitorList((ONE,), (0,)))
+    send, delivered = trio.open_memory_channel[Report](10)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(relay.run, send.send, ours)
+        await trio.testing.wait_all_tasks_blocked()
+        relay.connected("a")
+        relay.receive("a", MonitorIdsMessage(LIST.ids))
+        relay.receive("a", RelayedReport("a", bytes((UP, DOWN)), 1.0, None, True, {}))
+        relay.receive("a", MonitorIdsMessage((THREE.id,)))  # For another agent's report.
+        first = await delivered.receive()
+        if is_gone:
+            relay.disconnected("a")
+            assert (await delivered.receive()).cut_off
+        await trio.sleep(3)
+        ours.set(LIST)
+        await trio.testing.wait_all_tasks_blocked()
+        if not is_gone:
+            again = delivered.receive_nowait()
+            assert (again.votes, again.seen_mono) == (bytes((UP, DOWN)), first.seen_mono)
+        assert delivered.statistics().current_buffer_used == 0
+        nursery.cancel_scope.cancel()
+
+
 async def test_unrecognized_vote_value_is_treated_as_unknown(autojump_clock: Clock) -> None:
     (got,) = await hand(report("a", bytes((9, UP))), LIST)
     assert got.votes == bytes((UNKNOWN, UP))
