@@ -266,6 +266,12 @@ PAST_BUGS = {
         (START, Step("hold_back"), Step("grow"), Step("transfer", target="outdated"), fail(3)),
         members=3,
     ),
+    "a leader with an old file does not report a name that was never published": Scenario(
+        1,
+        (*www(1, 2), Name("new", (3, 4), zone="z1.example", later=True)),
+        (START, Step("hold_back"), Step("grow", wait=0.5), Step("transfer", target="outdated")),
+        members=3,
+    ),
     "a private subzone gets the records": Scenario(
         1,
         (Name("www.eu", (1, 2), existing="same"),),
