@@ -162,8 +162,10 @@ class ServerWatch:
                     replaced.append(self.missing[key])
             old = {k: e for k, e in self.missing.items() if k not in new}
             self.missing = {**new, **old}
-            for key in new:
-                if key in self._mismatches and not self._mismatches[key].silent:
+            # An outdated response stays known until its record's next turn, unless it now matches.
+            for key in new.keys() & self._mismatches.keys():
+                answer = self._mismatches[key].answer
+                if isinstance(answer, Records) and new[key].is_met_by(answer.values, answer.ttl):
                     del self._mismatches[key]
             self.attempt = 0
             self.unreachable = None

@@ -272,6 +272,12 @@ PAST_BUGS = {
         (START, Step("hold_back"), Step("grow", wait=0.5), Step("transfer", target="outdated")),
         members=3,
     ),
+    "a second withdrawal resolves the alert about an outdated name server": Scenario(
+        1,
+        tuple(Name(label, (1, 2, 3)) for label in "abcd"),
+        (START, Step("break", how="down", wait=0), fail(2, 90), fail(3, 10)),
+        "file",
+    ),
     "a private subzone gets the records": Scenario(
         1,
         (Name("www.eu", (1, 2), existing="same"),),

@@ -404,6 +404,19 @@ async def test_server_that_never_catches_up_is_overdue_despite_new_changes(
     assert (stage.seen, stage.lagging) == ([key()], ())
 
 
+async def test_outdated_addresses_stay_reported_when_their_records_change_again(
+    start_stage: StartStage, autojump_clock: MockClock
+) -> None:
+    stage, keys = start_stage(NS1, timeout_s=20), [key(label) for label in "abc"]
+    stage.servers.hold(OLD, *keys)
+    stage.expect(*keys)
+    await trio.sleep(30)
+    stage.expect(*keys, values=("192.0.2.110",))
+    for _ in range(5):
+        await trio.sleep(0.01)
+        assert stage.told[-1].answered == tuple((one, OLD) for one in keys)
+
+
 async def test_unresponsive_server_stays_overdue_despite_new_changes(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
