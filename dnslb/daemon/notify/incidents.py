@@ -17,6 +17,7 @@ from dnslb.api.text import plural
 from dnslb.daemon.alerting.labels import label_of
 from dnslb.daemon.notify.hold_down import CRITICAL_S, HoldDown
 from dnslb.daemon.notify.problems import Key, Problem, digest
+from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import (
@@ -90,8 +91,9 @@ class IncidentLog:
         self._origins: dict[Key, frozenset[str]] = {}
         # Failures before this time are covered by an incident's count of unlisted alerts.
         self._counted_mono = now.mono
-        # The alerts of each incident when it last had any, for a notification that is delayed.
-        self._rows: dict[str, tuple[StatusAlert, ...]] = {}
+        # For each incident with an undelivered notification, its problems and when each was last
+        # seen. A delayed notification must also name those that have ended meanwhile.
+        self._unsent: dict[str, dict[Key, tuple[Problem, float]]] = {}
 
     @property
     def incidents(self) -> tuple[Incident, ...]:
@@ -119,10 +121,12 @@ class IncidentLog:
                 self._open(group, waiting[key], now)
                 for other in group:
                     del waiting[other]
-        for one in self._incidents.values():
-            self._rows[one.id] = self._rows_of(p[:2] for p in one.problems) or self._rows.get(
-                one.id, ()
-            )
+        self._unsent = {
+            one.id: self._unsent.get(one.id, {})
+            | {p[:2]: (problems[p[:2]], now.wall) for p in one.problems if p[:2] in problems}
+            for one in self._incidents.values()
+            if one.unsent
+        }
 
     def adopt(self, incident: Incident, now: Now) -> None:
         """Take over an incident that was notified from another log, in order to resolve it."""
@@ -134,22 +138,38 @@ class IncidentLog:
 
     def forget(self, id_: str) -> None:
         self._incidents.pop(id_, None)
-        self._rows.pop(id_, None)
 
     # -------------------------------------------------------------------------------- notifications
 
     def due(self, now: Now, remind_s: float | None = None) -> Iterator[Notification]:
         """Yield the notifications that are due, until each is reported as `delivered`."""
         for one in self._incidents.values():
-            rows = self._rows.get(one.id) or (_stored_row(one),)
             if not one.problems:
                 yield Notification(one, "resolved")
             elif one.unsent:
-                yield Notification(one, "firing", rows)
+                yield Notification(one, "firing", self._rows_to_send(one))
             elif remind_s and one.severity == "critical":
                 age_s = now.wall - (one.sent_wall or one.since_wall)
-                if age_s >= remind_s and any(p[:2] in self._problems for p in one.problems):
+                if age_s >= remind_s and (rows := self._rows_of(p[:2] for p in one.problems)):
                     yield Notification(one, "firing", rows, is_reminder=True)
+
+    def _rows_to_send(self, incident: Incident) -> tuple[StatusAlert, ...]:
+        """Return an incident's firing alerts, and those that ended before they were delivered."""
+        firing = self._rows_of(p[:2] for p in incident.problems)
+        rows = {(row.kind, row.subject): row for row in firing}
+        ended: dict[float, list[Problem]] = {}
+        for key, (problem, wall) in self._unsent.get(incident.id, {}).items():
+            if key not in self._problems:
+                ended.setdefault(wall, []).append(problem)
+        for wall in sorted(ended, reverse=True):
+            for row in _shown_rows(ended[wall]):
+                sentence = f"{row.sentence} (as of {format_time(wall)})"
+                rows.setdefault((row.kind, row.subject), row._replace(sentence=sentence))
+        shown = list(rows.values())
+        # An earlier leader may have been the only one to see the alert in the title.
+        if not shown or not (incident.sent_wall or any(r.kind == incident.kind for r in shown)):
+            shown.append(_stored_row(incident))
+        return tuple(sorted(shown, key=lambda row: SEVERITIES.index(row.severity)))
 
     def delivered(self, message: Notification, now: Now) -> None:
         """Record a delivery. The incident may have changed while it was in progress."""
@@ -289,6 +309,7 @@ class IncidentLog:
             rows = self._rows_of(keys)
             ours = {k for k, p in self._problems.items() if any(_same_row(p.row, r) for r in rows)}
             earlier = tuple(p for p in earlier if p[:2] in ours)
+            self._unsent.pop(id_, None)
         rows = self._rows_of(dict.fromkeys([*keys, *(p[:2] for p in earlier)]))
         others = sum(max((row.facts or NO_FACTS).omitted, 1) for row in rows) - 1
         evidence = {one for key in keys for one in self._problems[key].evidence}
@@ -314,14 +335,17 @@ class IncidentLog:
 
     def _rows_of(self, keys: Iterable[Key]) -> tuple[StatusAlert, ...]:
         """Return the alerts to show for those of ``keys`` that are firing, most severe first."""
-        firing = [self._problems[key] for key in keys if key in self._problems]
-        firing.sort(
-            key=lambda p: (SEVERITIES.index(p.severity), p.row.subject == MORE, p.row.since_wall)
-        )
-        alike: dict[Key, list[Problem]] = {}
-        for problem in firing:
-            alike.setdefault((problem.row.kind, problem.row.subject), []).append(problem)
-        return tuple(map(_shown_row, alike.values()))
+        return _shown_rows(self._problems[key] for key in keys if key in self._problems)
+
+
+def _shown_rows(problems: Iterable[Problem]) -> tuple[StatusAlert, ...]:
+    alike: dict[Key, list[Problem]] = {}
+    for problem in sorted(
+        problems,
+        key=lambda p: (SEVERITIES.index(p.severity), p.row.subject == MORE, p.row.since_wall),
+    ):
+        alike.setdefault((problem.row.kind, problem.row.subject), []).append(problem)
+    return tuple(map(_shown_row, alike.values()))
 
 
 def _same_row(one: StatusAlert, other: StatusAlert) -> bool:

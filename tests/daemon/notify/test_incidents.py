@@ -12,6 +12,7 @@ from dnslb.daemon.notify.hold_down import CRITICAL_S, WARNING_S
 from dnslb.daemon.notify.incidents import GONE_S, START_S, IncidentLog, Notification
 from dnslb.daemon.notify.problems import problems_in
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
+from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import DNS_SERVER, AlertFacts, Severity, StatusAlert, ZoneView
@@ -355,6 +356,31 @@ def test_delayed_notification_names_alerts_that_have_just_ended(scene: Scene) ->
     scene.broken = False
     assert scene.wait(GONE_S) == ["firing www: all-down", "resolved www: all-down"]
     assert [row.subject for row in scene.messages[0].rows] == ["www"]
+
+
+@pytest.mark.parametrize("delay_s", [10, 2 * GONE_S])
+def test_delayed_notification_names_an_ended_alert_beside_firing_ones(scene, delay_s) -> None:
+    scene.broken, scene.remind_s = True, 600
+    scene.begin(ZONE, DOWN)
+    scene.wait(CRITICAL_S)
+    scene.end(DOWN)
+    ended = f"www: all-down (as of {format_time(scene.now.wall)})"
+    scene.wait(delay_s)
+    scene.broken = False
+    scene.wait(700)
+    page, reminder = ([row.sentence for row in one.rows] for one in scene.messages)
+    assert page == ["example.org: zone-error", ended]
+    assert reminder == ["example.org: zone-error"]
+
+
+def test_next_leader_names_the_ended_alert_of_an_undelivered_title(scene: Scene) -> None:
+    scene.broken = True
+    scene.begin(DOWN, ZONE)
+    scene.wait(30)
+    later = Scene(scene.log.incidents)
+    later.begin(ZONE)
+    later.wait(1)
+    assert [(row.kind, row.subject) for row in later.messages[0].rows] == [ZONE, DOWN]
 
 
 def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(scene: Scene) -> None:
