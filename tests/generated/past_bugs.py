@@ -313,6 +313,21 @@ PAST_BUGS = {
         (Name("staging", (1,)), *www(1, 2)),
         (START, fail(1, 40), Step("override", 2, WWW, "force-down", 1), fail(2, 60)),
     ),
+    "a delayed page omits an alert that has ended": Scenario(
+        1,
+        (*www(1), Name("new", (3, 4), later=True)),
+        (
+            START,
+            Step("hold_back"),
+            Step("grow"),
+            Step("receiver", how="error", wait=0),
+            Step("transfer", target="outdated", wait=1),
+            fail(1, 30),
+            Step("roll_out", wait=5),
+            Step("receiver", wait=45),
+        ),
+        members=3,
+    ),
     "an outage resolves before the receiver recovers": Scenario(
         1,
         www(1),
