@@ -76,6 +76,8 @@ ANSWERED_S = 30.0
 """The minimum interval between two reports if the only change is which outdated addresses the
 lagging servers return.
 """
+SURVEY_AHEAD_S = 5.0
+"""How long before a server is overdue it is queried for all records. This exceeds one round."""
 REPLACED_MAX = 16
 """The number of superseded versions remembered for each RRset that a server has not caught up on.
 """
@@ -104,8 +106,9 @@ class ServerWatch:
 
     The server is queried in rounds, which continue only while it returns the expected records. A
     lagging or unresponsive server therefore gets one query per round, however many records it
-    lacks. A record that is still missing moves to the end of ``missing``, so that the others get
-    their turn. Newer versions of a record do not reset the time for which the server has lagged.
+    lacks, apart from one `survey`. A record that is still missing moves to the end of ``missing``,
+    so that the others get their turn. Newer versions of a record do not reset the time for which
+    the server has lagged.
 
     ``was_read`` means that the zone was read from this server when the lease was acquired.
     ``serves`` records which servers have ever answered for the zone, and is shared by all of the
@@ -195,6 +198,21 @@ class ServerWatch:
                     await self.news.wait()
         self.attempt = self.attempt + 1 if missed else 0
         return not missed
+
+    async def survey(self, mono: float, timeout_s: float) -> None:
+        """Query a server that will soon be overdue once for each record with no known response.
+
+        At one query per round, many names would not get their alerts by `verify-timeout`.
+        """
+        if not self.missing or not self._is_overdue(mono, timeout_s - SURVEY_AHEAD_S):
+            return
+        for _ in range(BATCHES_MAX):
+            room = min(BATCH_MAX, max(0, ANSWERED_MAX - len(self._mismatches)))
+            unknown = (one for key, one in self.missing.items() if key not in self._mismatches)
+            if self._last_mismatch.silent or not (asked := list(islice(unknown, room))):
+                return
+            for pair in zip(asked, await self._ask_all(asked), strict=True):
+                self._apply_answer(*pair)
 
     def _apply_answer(self, expected: ExpectedRRset, answer: Answer) -> bool:
         """Record the server's response to a query for the RRset ``expected``.
@@ -663,6 +681,7 @@ class ZoneWatch:
             watch = self._watch
             if server.missing:
                 await server.round()
+                await server.survey(watch.mono(), watch.timeout_s)
                 await server.diagnose_lag(self, watch.mono(), watch.timeout_s)
                 self._finish_verified_records()
             if server.missing:
@@ -736,11 +755,12 @@ class ZoneWatch:
     ) -> None:
         mono, told = self._watch.mono(), self._last_report
         is_soon = told.answered and mono < self._reported_mono + ANSWERED_S
-        if is_soon and set(told.answered) < set(state.answered):
+        is_same_lag = replace(state, answered=told.answered) == told
+        if is_soon and is_same_lag and set(told.answered) < set(state.answered):
             # If the only change is that lagging servers returned further outdated addresses, report
             # it later. Each query can add such an address, and each report makes the controller run
             # a pass.
-            state = replace(state, answered=told.answered)
+            state = told
         if seen or state != self._last_report:
             self._last_report, self._reported_mono = state, mono
             self._watch.tell(replace(state, seen=seen))

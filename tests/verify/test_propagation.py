@@ -417,6 +417,17 @@ async def test_outdated_addresses_stay_reported_when_their_records_change_again(
         assert stage.told[-1].answered == tuple((one, OLD) for one in keys)
 
 
+async def test_outdated_addresses_of_many_names_are_reported_when_the_server_is_overdue(
+    start_stage: StartStage, autojump_clock: MockClock
+) -> None:
+    stage, keys = start_stage(NS1, timeout_s=20), [key(f"n{i}") for i in range(90)]
+    stage.servers.hold(OLD, *keys)
+    stage.expect(*keys)
+    await trio.sleep(23)
+    assert dict(stage.told[-1].answered) == dict.fromkeys(keys, OLD)
+    assert stage.servers.asked[NS1] < 2 * len(keys)
+
+
 async def test_unresponsive_server_stays_overdue_despite_new_changes(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
