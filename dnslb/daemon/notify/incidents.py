@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
@@ -63,6 +63,14 @@ class Notification:
         return f", with {plural(others, 'other alert')}" if others else ""
 
 
+class _Origins(NamedTuple):
+    """What had failed when an effect of an outage began."""
+
+    spreading: frozenset[str]
+    """Its `Problem.origins`, until it first recovers."""
+    addresses: frozenset[str]
+
+
 class IncidentLog:
     """Tracks the open incidents, and which of their notifications are still to be delivered.
 
@@ -88,7 +96,7 @@ class IncidentLog:
         # The alerts that have ended since they last fired as a root cause, at their full severity.
         self._interrupted: set[Key] = set()
         # What had failed when each effect of an outage began. Later failures are other causes.
-        self._origins: dict[Key, frozenset[str]] = {}
+        self._origins: dict[Key, _Origins] = {}
         # Failures before this time are covered by an incident's count of unlisted alerts.
         self._counted_mono = now.mono
         # For each incident with an undelivered notification, its problems and when each was last
@@ -111,7 +119,7 @@ class IncidentLog:
         A problem that it ``ignores`` keeps its incident open, but never opens or joins one.
         """
         self._problems = problems
-        self._origins = {k: self._origins.get(k, one.origins) for k, one in problems.items()}
+        self._note_origins()
         self._expire(now)
         waiting = self._join_causes([key for key in problems if not ignores(key)], now)
         self._hold_down.sample({key: problems[key].severity for key in waiting}, now.mono)
@@ -123,7 +131,7 @@ class IncidentLog:
                     del waiting[other]
         self._unsent = {
             one.id: self._unsent.get(one.id, {})
-            | {p[:2]: (problems[p[:2]], now.wall) for p in one.problems if p[:2] in problems}
+            | {p[:2]: (problems[p[:2]], now.wall) for p in one.problems if self._fires(p[:2], p[2])}
             for one in self._incidents.values()
             if one.unsent
         }
@@ -159,12 +167,14 @@ class IncidentLog:
         rows = {(row.kind, row.subject): row for row in firing}
         ended: dict[float, list[Problem]] = {}
         for key, (problem, wall) in self._unsent.get(incident.id, {}).items():
-            if key not in self._problems:
+            if not self._fires(key, problem.severity):
                 ended.setdefault(wall, []).append(problem)
         for wall in sorted(ended, reverse=True):
             for row in _shown_rows(ended[wall]):
-                sentence = f"{row.sentence} (as of {format_time(wall)})"
-                rows.setdefault((row.kind, row.subject), row._replace(sentence=sentence))
+                newer = rows.get((row.kind, row.subject))
+                if newer is None or (newer.severity, row.severity) == _ESCALATION:
+                    sentence = f"{row.sentence} (as of {format_time(wall)})"
+                    rows[row.kind, row.subject] = row._replace(sentence=sentence)
         shown = list(rows.values())
         # An earlier leader may have been the only one to see the alert in the title.
         if not shown or not (incident.sent_wall or any(r.kind == incident.kind for r in shown)):
@@ -187,6 +197,21 @@ class IncidentLog:
         """Return the incident id and the severity of each alert that belongs to an incident."""
         return {p[:2]: (one.id, p[2]) for one in self._incidents.values() for p in one.problems}
 
+    def _fires(self, key: Key, severity: Severity) -> bool:
+        """Return whether a problem is firing with at least this severity."""
+        return key in self._problems and self._problems[key].severity in (severity, "critical")
+
+    def _note_origins(self) -> None:
+        """Record what had failed when each problem began, and keep it through brief recoveries."""
+        before = self._origins
+        self._origins = {
+            key: before.get(key) or _Origins(one.origins, one.addresses)
+            for key, one in self._problems.items()
+        }
+        for key in (self._members().keys() & before.keys()) - self._problems.keys():
+            # A site that has recovered is no longer failing gradually.
+            self._origins[key] = before[key]._replace(spreading=frozenset())
+
     def _expire(self, now: Now) -> None:
         """Remove the alerts that have been gone for `GONE_S` from their incidents."""
         members = self._members()
@@ -198,8 +223,8 @@ class IncidentLog:
         self._interrupted &= members.keys()
         self._seen_mono = {key: self._seen_mono[key] for key in members}
         for key, (_, severity) in members.items():
-            if (problem := self._problems.get(key)) is not None:
-                if problem.severity in (severity, "critical"):
+            if key in self._problems:
+                if self._fires(key, severity):
                     self._interrupted.discard(key)
             # An alert may be hidden by a new cause, or by the count of its kind. But if it ends and
             # returns as the effect of a new cause, it no longer belongs to this incident.
@@ -264,7 +289,10 @@ class IncidentLog:
             return False
         keys = (p[:2] for p in incident.problems)
         alike = [k for k in keys if (p := self._problems.get(k)) and _same_row(p.row, problem.row)]
-        return bool(alike) and problem.origins <= {one for k in alike for one in self._origins[k]}
+        if problem.origins <= {one for k in alike for one in self._origins[k].spreading}:
+            return bool(alike)
+        addresses = {one for k in alike for one in self._origins[k].addresses}
+        return bool(problem.addresses) and problem.addresses <= addresses
 
     def _add(self, incident: Incident, keys: Iterable[Key], now: Now) -> None:
         problems = {p[:2]: p[2] for p in incident.problems}

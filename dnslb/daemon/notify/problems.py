@@ -40,6 +40,8 @@ class Problem(NamedTuple):
     """For an effect of an outage, the load balancer."""
     origins: frozenset[str] = frozenset()
     """For an effect of an outage, the sites that failed, and the addresses that have no site."""
+    addresses: frozenset[str] = frozenset()
+    """For an effect of an outage, the addresses behind ``origins``. Overridden ones are marked."""
     failed_mono: float = -math.inf
     """For an effect of an outage, the time of the load balancer's latest failure."""
 
@@ -168,12 +170,14 @@ def _outage_effect(
     if (view := status.loadbalancers.get(subject)) is None:
         return Problem(row)
     origins = frozenset(one.site or one.address for one in view.down_addresses)
+    addresses = frozenset(one.address for one in view.down_addresses)
     # An override that takes the last healthy address out is a cause of its own, also if the server
     # is then stopped. Only an address that has failed can be part of its site's failure.
     for address, site in view.excluded:
         origins |= {site if site and address in view.down_since else address}
+        addresses |= {address if address in view.down_since else f"{address} (overridden)"}
     failed_mono = max((one.at_mono for one in view.down_addresses), default=-math.inf)
-    return Problem(row, name=subject, origins=origins, failed_mono=failed_mono)
+    return Problem(row, name=subject, origins=origins, addresses=addresses, failed_mono=failed_mono)
 
 
 def _with_unlisted_names(

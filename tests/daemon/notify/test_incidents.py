@@ -373,6 +373,17 @@ def test_delayed_notification_names_an_ended_alert_beside_firing_ones(scene, del
     assert reminder == ["example.org: zone-error"]
 
 
+def test_delayed_page_shows_an_alert_at_the_severity_that_opened_it(scene: Scene) -> None:
+    scene.broken = True
+    scene.begin(ZONE)
+    scene.wait(CRITICAL_S)
+    scene.begin(ZONE, severity="warning")
+    scene.wait(10)
+    scene.broken = False
+    scene.wait(1)
+    assert [row.severity for row in scene.messages[0].rows] == ["critical"]
+
+
 def test_next_leader_names_the_ended_alert_of_an_undelivered_title(scene: Scene) -> None:
     scene.broken = True
     scene.begin(DOWN, ZONE)

@@ -31,7 +31,7 @@ class Stage:
         self.failovers = FailoverLog()
         self.events = []
 
-    def wait(self, seconds):
+    def wait(self, seconds, delivers=True):
         """Return the state and title of each incident's message within ``seconds``."""
         world, sent = self.world, []
         for second in range(round(seconds)):
@@ -40,7 +40,7 @@ class Stage:
             world.wait(1)
             rows = link_to_root_causes(world.status.attention, world.status.zones)
             self.log.update(problems_in(replace(world.status, attention=tuple(rows))), world.now)
-            for message in list(self.log.due(world.now)):
+            for message in list(self.log.due(world.now)) if delivers else ():
                 self.log.delivered(message, world.now)
                 sent.append(f"{message.state} {message.incident.title}")
         return sent
@@ -93,6 +93,28 @@ def test_failed_address_still_belongs_to_its_site_once_it_is_drained():
     assert stage.world.command("drain", A, lb=WWW).ok
     stage.world.vote_all({B: "down"})
     assert stage.wait(30) == []
+
+
+@pytest.mark.parametrize("site", ["", "fra"])
+def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
+    stage = Stage(balancer(API, at(site, A)), balancer(WWW, at(site, A), at(site, B)))
+    stage.world.vote_all({A: "down"})
+    assert stage.wait(30) == [f"firing outage ({API})"]
+    stage.world.vote_all({A: "up"})
+    assert stage.wait(30) == []
+    stage.world.vote_all({A: "down", B: "down"})
+    assert stage.wait(12) == [f"firing outage ({WWW})"]
+
+
+def test_delayed_page_names_an_outage_that_has_become_a_warning():
+    stage = Stage(balancer(WWW, at("fra", A), at("ams", B)))
+    stage.world.vote_all({A: "down", B: "down"})
+    stage.wait(20, delivers=False)
+    stage.world.vote_all({B: "up"})
+    stage.wait(20, delivers=False)
+    (message,) = stage.log.due(stage.world.now)
+    assert message.rows[0].severity == "critical"
+    assert message.rows[0].sentence.startswith(f"{WWW} is down")
 
 
 def test_site_that_fails_gradually_is_one_incident():
