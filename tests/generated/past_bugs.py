@@ -328,6 +328,24 @@ PAST_BUGS = {
         ),
         members=3,
     ),
+    "a wider failure after a brief recovery joins the open page": Scenario(
+        1,
+        (Name("staging", (1,)), *www(1, 2)),
+        (START, fail(1, 20), Step("recover", 1, wait=20), fail(1, 0), fail(2, 45)),
+        sites=1,
+    ),
+    "a failure during a restart joins the open page": Scenario(
+        1,
+        (Name("staging", (1,)), *www(2)),
+        (
+            START,
+            fail(1, 20),
+            Step("stop", target="leader", how="term"),
+            fail(2, 0),
+            Step("start", wait=45),
+        ),
+        sites=1,
+    ),
     "an outage resolves before the receiver recovers": Scenario(
         1,
         www(1),

@@ -203,14 +203,21 @@ class IncidentLog:
 
     def _note_origins(self) -> None:
         """Record what had failed when each problem began, and keep it through brief recoveries."""
-        before = self._origins
-        self._origins = {
-            key: before.get(key) or _Origins(one.origins, one.addresses)
-            for key, one in self._problems.items()
-        }
-        for key in (self._members().keys() & before.keys()) - self._problems.keys():
+        before, members, nothing = self._origins, self._members(), frozenset[str]()
+        self._origins = {}
+        for key, one in self._problems.items():
+            if key in before:
+                self._origins[key] = before[key]
+            elif key not in members:
+                self._origins[key] = _Origins(one.origins, one.addresses)
+            else:
+                # It began under an earlier leader, and more may have failed since. Only a name that
+                # is down had already lost all its addresses.
+                addresses = one.addresses if key[0] == Kind.ALL_DOWN else nothing
+                self._origins[key] = _Origins(nothing, addresses)
+        for key in (members.keys() & before.keys()) - self._problems.keys():
             # A site that has recovered is no longer failing gradually.
-            self._origins[key] = before[key]._replace(spreading=frozenset())
+            self._origins[key] = before[key]._replace(spreading=nothing)
 
     def _expire(self, now: Now) -> None:
         """Remove the alerts that have been gone for `GONE_S` from their incidents."""

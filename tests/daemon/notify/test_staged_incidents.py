@@ -106,6 +106,20 @@ def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
     assert stage.wait(12) == [f"firing outage ({WWW})"]
 
 
+@pytest.mark.parametrize("site", ["", "fra"])
+def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
+    # This name's warning joins the incident, and stays the same when more servers fail.
+    shop = balancer("shop.example.org", at(site, A), at(site, "[2001:db8::1]"), "2001:db8::2")
+    www = balancer(WWW, at(site, "[2001:db8::1]"))
+    stage = Stage(balancer(API, at(site, A)), www, shop)
+    stage.world.vote_all({A: "down"})
+    assert stage.wait(10) == [f"firing outage ({API})"]
+    stage.world.vote_all({"2001:db8::1": "down"})
+    stage.world.wait(1)
+    stage.log = IncidentLog(stage.log.incidents, stage.world.now)
+    assert stage.wait(12) == [f"firing outage ({WWW})"]
+
+
 def test_delayed_page_names_an_outage_that_has_become_a_warning():
     stage = Stage(balancer(WWW, at("fra", A), at("ams", B)))
     stage.world.vote_all({A: "down", B: "down"})
