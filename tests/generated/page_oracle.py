@@ -58,6 +58,10 @@ class _Sighting:
     causes: set[Cause]
     first: float
     last: float
+    recurred: float
+    """When the alert last began, which is ``first`` unless it has ended and recurred."""
+    lasted_until: float
+    """When it was last seen, apart from a recurrence that is too short for a page."""
 
 
 @dataclass
@@ -211,13 +215,13 @@ class PageOracle:
         for key, one in list(self._waiting.items()):
             # A resolution names the root cause, and only counts the other names and alerts.
             is_named = not words.isdisjoint((key[1], one.linked.root["subject"], "other"))
-            has_ended = one.last + RESOLVE_S - self._slack_s <= at
+            has_ended = one.lasted_until + RESOLVE_S - self._slack_s <= at
             if is_named and has_ended and self._may_resolve_unsent(one):
                 del self._waiting[key]
 
     def _may_resolve_unsent(self, sighting: _Sighting) -> bool:
         """Return whether an alert's incident may resolve before the receiver accepts its page."""
-        return sighting.last + RESOLVE_S <= self._faulty_at + PAGE_S
+        return sighting.lasted_until + RESOLVE_S <= self._faulty_at + PAGE_S
 
     def _require_reason(self, page: _Page) -> None:
         is_delayed = page.is_delayed
@@ -271,8 +275,13 @@ class PageOracle:
             first = before.first if before and is_same else now
             # An alert can outlast its root, and still follows from it.
             keys = one.keys | before.linked.keys if before and is_same else one.keys
+            recurred, lasted_until = first, now
+            if before and is_same:
+                recurred = before.recurred if now - before.last <= POLL_S else now
+                if recurred > first and now - recurred < HOLD_DOWN_S:
+                    lasted_until = before.lasted_until
             self._waiting[key] = _Sighting(
-                one._replace(keys=keys), self._causes_of(one), first, now
+                one._replace(keys=keys), self._causes_of(one), first, now, recurred, lasted_until
             )
         for key, one in list(self._waiting.items()):
             if pages := [page for page in self._pages.values() if _covers(page, one)]:
