@@ -30,7 +30,7 @@ _ANSWERED = ("NOERROR", "NXDOMAIN")
 
 @dataclass(slots=True)
 class _Observation:
-    """What one name server has returned since the last write."""
+    """One name server's responses since the last write."""
 
     server: NameServer
     serial_before: int | None = None

@@ -155,12 +155,18 @@ def effective_wall(
             found.append(answered + (0 if is_wanted else PROXY_SETTLE_S))
         elif not is_wanted:
             found += _cache_expiries(record, mine, answered)
-            found.append(zone.vanished.get((record.name, record.address), 0.0) if zone else 0.0)
-            # A deleted RRset stores no TTL, so those of the name's other RRsets count too.
-            for rtype in MANAGED_RTYPES:
-                if (old := status.old_ttls.get(RRsetKey(record.name, rtype))) is not None:
-                    found += (old.until_wall, answered + old.served_ttl)
+            found += _other_expiries(status, record, answered)
     return max(found)
+
+
+def _other_expiries(status: Status, record: Record, answered_wall: float) -> Iterator[float]:
+    """Yield the cache expiries that the history of DNS changes does not show."""
+    if (zone := status.zones.get(record.zone)) is not None:
+        yield zone.vanished.get((record.name, record.address), 0.0)
+    # A deleted RRset stores no TTL, so those of the name's other RRsets count too.
+    for rtype in MANAGED_RTYPES:
+        if (old := status.old_ttls.get(RRsetKey(record.name, rtype))) is not None:
+            yield from (old.until_wall, answered_wall + old.served_ttl)
 
 
 def _served_since_wall(

@@ -42,7 +42,7 @@ _Attempt = frozenset[str]
 
 
 class _Stage(IntEnum):
-    """How likely the next attempt of a unit is to fail."""
+    """The likelihood that a unit's next attempt fails."""
 
     NEW = 0
     DOUBTED = 1
@@ -257,14 +257,9 @@ class RefusalQuarantine:
     # ------------------------------------------------------------------------------- results
 
     def record_failure(self, changes: Collection[Change], failure: Failure, now: Now) -> bool:
-        """Record a failed write of ``changes``, and return whether the whole zone may be failing.
-
-        Some refusals look like other failures. For example, Knot does not sign its refusal, so the
-        outcome is unknown. Such a failure counts as a refusal if the readiness check explains it.
-        """
+        """Record a failed write of ``changes``, and return whether the zone may be failing."""
         units = _group_into_write_units(changes)
-        is_explained = failure.kind in ("unknown", "temporary") and self._blockers_of(changes)
-        is_refused = failure.kind == "refused" or failure.is_isolated or bool(is_explained)
+        is_refused = self._is_refusal(changes, failure)
         is_search = is_refused and len(units) > 1 and not failure.is_isolated
         lanes = {unit: self._lane_of(unit, part) for unit, part in units.items()}
         failures = max(self._pause(lane, failure, now) for lane in set(lanes.values()))
@@ -284,6 +279,15 @@ class RefusalQuarantine:
                 suspect.streak = add_failure(suspect.streak, failure, now)
             suspect.back_off(_attempt(part), lane, failure, now)
         return failures >= _SEARCH_STEPS if is_search else not self.is_explained
+
+    def _is_refusal(self, changes: Collection[Change], failure: Failure) -> bool:
+        """Return whether a failure concerns these changes rather than the zone.
+
+        Some refusals look like other failures. For example, Knot does not sign its refusal, so the
+        outcome is unknown. Such a failure counts as a refusal if the readiness check explains it.
+        """
+        is_explained = failure.kind in ("unknown", "temporary") and self._blockers_of(changes)
+        return failure.kind == "refused" or failure.is_isolated or bool(is_explained)
 
     def _pause(self, lane: _Lane, failure: Failure, now: Now) -> int:
         """Make a lane back off, unless it does already; return its number of failed writes."""
@@ -350,7 +354,7 @@ class RefusalQuarantine:
 
     @property
     def refused_addresses(self) -> dict[str, frozenset[str]]:
-        """For each of `names`, the addresses whose withdrawal or addition was refused."""
+        """Return, by name, the addresses whose withdrawal or addition was refused."""
         found: dict[str, frozenset[str]] = {}
         for unit in self._streaks:
             failed = (one for one, times in self._suspects[unit].attempts.items() if times)

@@ -337,7 +337,7 @@ class AdvisedFailure(Failure):
 
 @dataclass(frozen=True, slots=True)
 class WriteOutcome:
-    """What became of a plan's changes."""
+    """The results of a plan's changes."""
 
     plan: Plan
     result: WriteReceipt | Failure
