@@ -278,6 +278,12 @@ PAST_BUGS = {
         (START, Step("break", how="down", wait=0), fail(2, 90), fail(3, 10)),
         "file",
     ),
+    "a blocked address hides one that a name server still returns": Scenario(
+        1,
+        www(1, 2, 3, check="bare", existing="same"),
+        (fail(1, 0), START, Step("break", how="down", wait=0), fail(2, 110)),
+        "file",
+    ),
     "a private subzone gets the records": Scenario(
         1,
         (Name("www.eu", (1, 2), existing="same"),),

@@ -78,7 +78,9 @@ class BlockedFailoverAlerts:
         else:
             why, step, facts = self._describe_state(blocked, zone), f"dnslbctl why {name}", NO_FACTS
         sentence = f"{_describe_problem(blocked)}: {why}"
-        failed = () if blocked.stage == "unknown" else blocked.addresses
+        if stale := blocked.still_served:
+            sentence += f". A name server also still returns the withdrawn {join_limited(stale)}"
+        failed = () if blocked.stage == "unknown" else (*blocked.addresses, *stale)
         facts = facts._replace(causes=tuple(causes), failed=failed)
         return StatusAlert.new("critical", Kind.FAILOVER_BLOCKED, name, sentence, step, facts)
 
@@ -160,7 +162,7 @@ def _describe_unknown_alternative(view: LoadBalancerView, unknown: Collection[st
 
 
 def _describe_problem(blocked: BlockedFailover) -> str:
-    name, stage, addresses, is_confirmed = blocked
+    name, stage, addresses, is_confirmed, _ = blocked
     listed, verb = join_limited(addresses, 3), is_or_are(addresses)
     if stage == "unknown":
         return f"{name} cannot fail over, and a failure of {listed} would go unnoticed"

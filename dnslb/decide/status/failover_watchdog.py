@@ -50,6 +50,8 @@ class BlockedFailover(NamedTuple):
     addresses: tuple[str, ...]
     is_confirmed: bool = True
     """False if no read or confirmed write has shown that the provider has all of them."""
+    still_served: tuple[str, ...] = ()
+    """Further failed addresses, which are withdrawn but which a name server still returns."""
 
 
 @dataclass(slots=True)
@@ -189,11 +191,14 @@ class FailoverWatchdog:
 
         if timers.unknown is not None and self._has_passed(timers.unknown + _unknown_s(lb), mono):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown or published))]
-        if overdue := self._overdue(balancer, health, timers, mono):
-            return [BlockedFailover(lb.name, "provider", overdue, all(map(published.get, overdue)))]
-        if self._is_down_too_long(balancer, timers.all_published, mono):
-            return [BlockedFailover(lb.name, "all-published", current, published[current[0]])]
         stale = _still_served(balancer, zone, health, published)
+        if overdue := self._overdue(balancer, health, timers, mono):
+            is_confirmed = all(map(published.get, overdue))
+            return [BlockedFailover(lb.name, "provider", overdue, is_confirmed, stale)]
+        if self._is_down_too_long(balancer, timers.all_published, mono):
+            return [
+                BlockedFailover(lb.name, "all-published", current, published[current[0]], stale)
+            ]
         return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
 
     def _is_down_too_long(self, balancer: Balancer, since: float | None, mono: float) -> bool:

@@ -174,6 +174,22 @@ def test_name_server_that_still_returns_the_address_fires_once_it_is_overdue():
     assert blocked(world) == []
 
 
+def test_blocked_address_does_not_hide_one_that_a_name_server_still_returns():
+    world = World(settings(visited(A, B, C), unverified=None))
+    world.publish(WWW, A, B, C)
+    world.start()
+    for seen in ("200", *[REFUSED] * 7):
+        report(world, {A: (REFUSED, REFUSED), B: (REFUSED, "200"), C: (REFUSED, seen)})
+        world.wait(8, keep_fresh=False)
+    key = RRsetKey(WWW, "A")
+    lag = ServerLag("ns2", False, f"returns {C}", (str(key),), 1, world.now.wall, True)
+    answered = ((key, (A, B, C)),)
+    world.feed(PublicationChecked(VerificationReport("example.org", (), (lag,), answered=answered)))
+    (row,) = blocked(world)
+    assert row.sentence.startswith(f"{A} is down but not withdrawn")
+    assert row.sentence.endswith(f"A name server also still returns the withdrawn {C}")
+
+
 @pytest.mark.parametrize(("interval_s", "limit_s"), [(1, 60), (40, 120)])
 def test_unknown_health_fires_after_a_minute_or_three_intervals(interval_s, limit_s):
     checks = [Endpoint(Monitor("tcp", a, 80, interval_s=interval_s), a) for a in (A, B)]
