@@ -99,6 +99,7 @@ class IncidentLog:
         self._origins: dict[Key, _Origins] = {}
         # Failures before this time are covered by an incident's count of unlisted alerts.
         self._counted_mono = now.mono
+        self._updated_mono = now.mono
         # For each incident with an undelivered notification, its problems and when each was last
         # seen. A delayed notification must also name those that have ended meanwhile.
         self._unsent: dict[str, dict[Key, tuple[Problem, float]]] = {}
@@ -118,7 +119,7 @@ class IncidentLog:
 
         A problem that it ``ignores`` keeps its incident open, but never opens or joins one.
         """
-        self._problems = problems
+        self._problems, self._updated_mono = problems, now.mono
         self._note_origins()
         self._expire(now)
         waiting = self._join_causes([key for key in problems if not ignores(key)], now)
@@ -288,7 +289,10 @@ class IncidentLog:
         """Return whether a problem is one of the unlisted alerts that an incident has counted."""
         counts = ((key[0], MORE, severity) for severity in (problem.severity, "critical"))
         is_old = problem.failed_mono <= self._counted_mono
-        return is_old and any(count in incident.problems for count in counts)
+        if not is_old or not any(count in incident.problems for count in counts):
+            return False
+        # An alert that begins well after the count has ended cannot have been behind it.
+        return self._updated_mono - self._seen_mono[key[0], MORE] <= CRITICAL_S
 
     def _is_same_outage(self, problem: Problem, incident: Incident) -> bool:
         """Return whether a problem follows from the very failures that opened an incident."""

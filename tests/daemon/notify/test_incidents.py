@@ -132,6 +132,15 @@ def test_alerts_covered_by_overflow_entry_are_not_renotified(scene: Scene) -> No
     assert [message.state for message in scene.messages] == ["firing", "resolved"]
 
 
+def test_alert_that_begins_after_the_overflow_has_ended_is_notified(scene: Scene) -> None:
+    scene.begin(("failover-blocked", "more"), *(("failover-blocked", f"n{n}") for n in range(100)))
+    assert len(scene.wait(20)) == 1
+    scene.rows.clear()
+    scene.wait(30)
+    scene.begin(BLOCKED)
+    assert scene.wait(CRITICAL_S) == ["firing www: failover-blocked"]
+
+
 def test_restart_neither_renotifies_nor_resolves_early(scene: Scene) -> None:
     scene.begin(DOWN)
     scene.wait(GONE_S)
