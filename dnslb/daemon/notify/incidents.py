@@ -270,7 +270,10 @@ class IncidentLog:
 
     def _incident_of_cause(self, key: Key, problem: Problem) -> Incident | None:
         """Return the open incident that has the same cause as a new problem, if there is one."""
-        evidence = problem.evidence | {digest(*key)}
+        # An obstacle is linked to only one of the names that it blocks, so that name must not join
+        # by it while the others are notified.
+        obstacles = {digest(*one) for one in problem.effects}
+        evidence = (problem.evidence - obstacles) | {digest(*key)}
         for one in [one for one in self._incidents.values() if one.problems]:
             if self._is_counted(key, problem, one) or self._is_same_outage(problem, one):
                 return one

@@ -349,6 +349,19 @@ def test_page_for_a_blocked_failover_does_not_wait_for_its_obstacle(scene: Scene
     assert scene.wait(300) == ["resolved www: failover-blocked"]
 
 
+def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(scene: Scene) -> None:
+    later = [("failover-blocked", name) for name in ("api", "shop")]
+    scene.begin(BLOCKED)
+    scene.begin(SILENT, severity="warning", part_of="www")
+    assert scene.wait(20) == ["firing www: failover-blocked"]
+    scene.rows.clear()
+    scene.wait(30)
+    scene.begin(*later)
+    scene.begin(SILENT, severity="warning", part_of="api")
+    scene.wait(CRITICAL_S)
+    assert [(row.kind, row.subject) for row in scene.messages[-1].rows] == later
+
+
 def test_state_store_and_its_cause_are_one_problem(scene: Scene) -> None:
     scene.begin(("kubernetes", "dns/dnslb"))
     scene.begin(("kubernetes-state", "dns/dnslb"), causes=(("kubernetes", "dns/dnslb"),))
