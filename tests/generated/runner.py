@@ -387,6 +387,9 @@ class Runner:
                 self.oracle.needs_handover = {k for k, v in self.world.faults.items() if v.cut}
                 # An election may choose the outdated member, which then hands over.
                 self._may_hand_over |= bool(self.world.outdated_member)
+                for copy in self.world.copies.values() if member == leader else ():
+                    if copy.name.fqdn in self.world.outdated_names:
+                        self.oracle.obstacles.note(Obstacle.OTHER_FILE, copy)
         await self.installation.stop(member, step.how)
         self._watch_closely_until = self.world.now() + 8
 
