@@ -137,7 +137,9 @@ class Replacements:
         self._added_until_mono = min(self._added_until_mono, now_mono + _REPLACEMENT_WINDOW_S)
         unlisted = [a for a in published if a not in dampers and a not in lb.policy.fallback]
         if not (unlisted or lb.removed):
-            self._removed = None
+            # Until the records are known, the first read may still show a removed address.
+            if context.published is not None:
+                self._removed = None
             return _NO_HISTORY if dampers else AddressHistory(missing_sources=missing_sources(lb))
         removed = self._removed = self._removed or RemovedAddresses()
         checked = {*unlisted, *(one.address for one in lb.removed)}

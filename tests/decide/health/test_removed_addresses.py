@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, StateLoaded
 from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.dns.records import Failure
 from dnslb.model.state.stored_state import StoredState
 from tests.decide.state.test_discovered_endpoints import PLACE, WWW, A, B, C, D, find, following
 from tests.decide.world import World, balancer, endpoint, settings
@@ -48,6 +49,26 @@ def test_empty_source_does_not_keep_an_address_that_a_reload_removed() -> None:
     """Rule 4.10 of `safety.md`."""
     world = serving(following(A, B))
     reload(world, following(B))
+    assert world.dns(WWW) == (B,)
+
+
+def test_empty_source_does_not_keep_an_address_that_was_dropped_before_the_first_read() -> None:
+    """Rule 3.11 of `safety.md`."""
+    world = World(settings(with_empty_source(following()), adopt_existing=True))
+    world.publish(WWW, A)
+    world.hold_reads = True
+    world.start()
+    find(world, A)
+    find(world, B)
+    world.vote_all("up")
+    world.wait(15)
+    world.hold_reads = False
+    world.refuse_writes(Failure("refused", "not allowed"))
+    world.finish_read()
+    world.wait(15)
+    assert world.dns(WWW) == (A,)
+    world.refuse_writes(None)
+    world.wait(60)
     assert world.dns(WWW) == (B,)
 
 
