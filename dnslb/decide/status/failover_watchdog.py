@@ -237,11 +237,12 @@ class FailoverWatchdog:
     def _published(self, lb: LoadBalancer) -> Mapping[str, bool]:
         """Return the addresses that the provider may have; True marks the confirmed ones."""
         found = self._zones.published(lb.name)
-        if found is None:
-            found = self._store.owned_addresses(lb.name)
         unconfirmed = dict.fromkeys(sorted(self._possibly_written(lb)), False)
         if found is None:
-            return unconfirmed | dict.fromkeys(lb.addresses, False)
+            # Ownership is per RRset, so a stored AAAA record says nothing about the A record.
+            found, owned = self._store.owned_addresses(lb.name) or (), self._store.decisions.owned
+            unknown = (a for a in lb.addresses if RRsetKey(lb.name, rtype_of(a)) not in owned)
+            unconfirmed |= dict.fromkeys(unknown, False)
         return unconfirmed | dict.fromkeys(found, True)
 
     def _possibly_written(self, lb: LoadBalancer) -> set[str]:

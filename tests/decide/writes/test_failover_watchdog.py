@@ -402,6 +402,20 @@ def test_alert_does_not_claim_that_a_record_that_was_never_read_has_the_address(
     assert row.sentence.startswith(f"{A} is down but may still be in {WWW}")
 
 
+def test_stored_record_of_one_type_does_not_hide_an_unread_record_of_the_other():
+    ipv6 = "2001:db8::1"
+    before = World(settings(balancer(WWW, A, B, endpoint(f"tcp://[{ipv6}]:80"))))
+    before.publish(WWW, A, D)
+    before.publish(WWW, ipv6, rtype="AAAA")
+    before.start().vote_all("up")
+    before.wait(70)
+    assert set(before.state.checkpoint.owned) == {RRsetKey(WWW, "AAAA")}
+    world = World(before.settings, records=before.records, state=before.state)
+    world.hold_reads = True
+    world.start().vote_all({A: "down", B: "up", ipv6: "up"})
+    assert fires_after(world, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
+
+
 def with_disputed_standby(**policy) -> World:
     """Return a world in which A is published, and the agents have no majority on the standby B."""
     standby = endpoint(f"tcp://{B}:80", priority=1)
