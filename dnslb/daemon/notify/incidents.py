@@ -64,7 +64,7 @@ class Notification:
 
 
 class _Origins(NamedTuple):
-    """What had failed when an effect of an outage began."""
+    """The failures that existed when an effect of an outage began."""
 
     spreading: frozenset[str]
     """Its `Problem.origins`, until it first recovers."""
