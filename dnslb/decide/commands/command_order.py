@@ -93,13 +93,16 @@ def _settled_later(
     """
     history = context.operator.history
     if history and stamp.revision < history[0].revision - 1:
-        if any(effect.is_change for effect in effects):
-            count = context.operator.revision - stamp.revision
+        # The commands that have left the list are ordered like its oldest one.
+        is_unordered = _is_unordered(history[0], stamp, lease)
+        may_change = is_unordered and command.kind not in _RESTORING_KINDS
+        if not may_change and any(effect.is_change for effect in effects):
             raise CommandRefused(
-                f"{_words(command)} may be superseded: {count} commands have run since it was "
-                "issued. Check dnslbctl overrides, and run it again if it is still needed"
+                f"{_words(command)} may be superseded by a command that is no longer recorded. "
+                "Check dnslbctl overrides, and run it again if it is still needed"
             )
-        return effects
+        if not is_unordered:
+            return effects
     later = [one for one in reversed(history) if _is_later(one, stamp, lease)]
     unordered = [one for one in reversed(history) if _is_unordered(one, stamp, lease)]
     settled = []

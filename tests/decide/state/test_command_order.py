@@ -310,6 +310,27 @@ def test_command_older_than_the_history_is_refused_unless_it_changes_nothing(
     assert run(sim, drain).ok
 
 
+def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
+    sim: ControllerSim,
+) -> None:
+    run(sim, f"drain {B} {WWW}")
+    for _ in range(HISTORY_MAX):
+        run(sim, "resume")
+    sim = restart(sim)
+    lines = ("pause", f"clear {B}", f"drain {A} {API}", f"drain {B} {WWW}")
+    commands = [replace(issue(sim, line), reason="new") for line in lines]
+    # The log is replayed only after the election, so no stored command is known to be earlier.
+    applied_commands = AppliedCommands()
+    applied_commands.record(sim.state.operator, sim.now.boot + 1)
+    commands = [replace(c, stamp=applied_commands.backdate(c.stamp)) for c in commands]
+    assert [run(sim, command).ok for command in commands] == [True, False, True, True]
+    overrides = sim.state.operator.overrides.values()
+    assert {(override.lb, override.reason) for override in overrides} == {
+        (WWW, "new"),
+        (API, "new"),
+    }
+
+
 def test_history_survives_the_raft_log_and_the_journal(sim: ControllerSim) -> None:
     writer, reader = EventWriter(), EventReader(lambda zone, id_: sim.applied[0])
     sizes = []
