@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Mapping
 
-from dnslb.decide.events_and_actions import LeaseChanged, LoopStalled
+from dnslb.decide.events_and_actions import Event, LeaseChanged, LoopStalled, ReportArrived
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import Change, Failure, FailureKind, Plan, RRsetKey
 from dnslb.model.names import longest_zone
@@ -25,6 +25,8 @@ class Walk(DeferredControllerSim):
     def __init__(self, seed: int, compares: bool = True, fenced: bool = False) -> None:
         self.rng = random.Random(seed)
         self.trace: list[str] = []
+        self.ever_published: set[str] = set()
+        self.failed_after_publication: set[str] = set()
         super().__init__(compares, fenced)
 
     # ---------------------------------------------------------------------------- the oracle
@@ -94,7 +96,31 @@ class Walk(DeferredControllerSim):
         for address in change.withdrawn:
             if words.get(address) in ("drain", "force-down") or self.state.operator.approvals:
                 continue
+            if self.is_failback(lb, change, address):
+                continue
             assert (lb.name, address) in charged, f"{address} leaves uncharged"
+
+    def is_failback(self, lb: LoadBalancer, change: Change, address: str) -> bool:
+        """Return whether a healthy standby leaves for a recovered address (`safety.md` 4.4)."""
+        priorities = {
+            e.address: e.priority for e in lb.endpoints if self.verdict(lb, e.address) == "up"
+        }
+        new_values = change.after.values if change.after else ()
+        recovered_addresses = self.failed_after_publication.intersection(priorities, new_values)
+        return address in priorities and any(
+            priorities[a] < priorities[address] for a in recovered_addresses
+        )
+
+    def step(self, event: Event) -> None:
+        if isinstance(event, ReportArrived):
+            self.record_failures()
+        super().step(event)
+
+    def record_failures(self) -> None:
+        self.ever_published.update(*(values for _, values in self.records.values()))
+        for lb in self.settings.by_name.values():
+            addresses = self.ever_published.intersection(lb.addresses)
+            self.failed_after_publication |= {a for a in addresses if self.verdict(lb, a) == "down"}
 
     def on_commit(self) -> None:
         """Check that stored budgets are shares of what was published when the window opened."""
