@@ -9,6 +9,7 @@ A daemon has 20 s to stop here instead of 5, because a busy machine may need the
 from __future__ import annotations
 
 import array
+import atexit
 import contextlib
 import functools
 import json
@@ -152,6 +153,7 @@ def _server(loaded: tuple[str, ...]) -> socket.socket:
             command, cwd=ROOT, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()]
         )
     server.returncode = 0  # It is never waited for.
+    atexit.register(ours.close)
     return ours
 
 
