@@ -217,9 +217,6 @@ class AlertOracle:
         named = subject | {about.get("name"), *about.get("names", ())}
         if alert["kind"] == "held-withdrawal" and alert["subject"] != "more":
             named |= _words(alert["sentence"])
-        elif alert["kind"] == "outage":  # Its text and severity follow a release with a delay.
-            undeclared = {one.key for one in copies if not one.balancer.is_declared}
-            named |= undeclared & _words(alert["sentence"])
         # An alert about any other name or zone has no cause.
         is_general = not any(re.search(r"\.[a-z]+(@|$)", word) for word in subject)
         return (

@@ -422,7 +422,7 @@ class RaftElection:
 
     def set_alerts(self, alerts: Sequence[StatusAlert]) -> None:
         """Set this member's alerts, which the other members also show while it is the leader."""
-        self.status.shared_alerts.own = alerts
+        self.status.shared_alerts.set_own(alerts)
 
     # ------------------------------------------------------------------------------ markers
 

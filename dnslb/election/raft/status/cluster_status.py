@@ -86,7 +86,9 @@ class ClusterStatus:
             self.liveness.send_progress()
             if not skips:
                 self._update_alerts(alerts)
-            await trio.sleep_until(next_tick(UPDATE_INTERVAL_S))
+            with trio.move_on_at(next_tick(UPDATE_INTERVAL_S)):
+                # An early update must not shorten the time to settle after a stall.
+                await (trio.sleep_forever if skips else self.shared_alerts.wait_for_dropped_name)()
             # Stalls do not add up, so that an overloaded member still updates its alerts.
             if skips:
                 skips -= 1

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+
+import trio
 
 from dnslb.advice.long_ttl import LONG_TTL
 from dnslb.api.alert_kinds import Kind, PeerKind
@@ -53,6 +55,18 @@ class SharedAlerts:
         self._shown_for_leader: tuple[str | None, set[tuple[str, str]]] = (None, set())
         # When the leader last changed while its alerts were shown, and the keys of those alerts.
         self._left_by_leader: tuple[float, set[tuple[str, str]]] = (-math.inf, set())
+        self._name_dropped = trio.Event()
+
+    async def wait_for_dropped_name(self) -> None:
+        """Wait until the leader's alerts stop listing a name, for example after its release."""
+        await self._name_dropped.wait()
+        self._name_dropped = trio.Event()
+
+    def set_own(self, alerts: Sequence[StatusAlert]) -> None:
+        """Replace this member's alerts."""
+        if self._sent and alerts != self.own and _names(self.own) - _names(alerts):
+            self._name_dropped.set()
+        self.own = alerts
 
     def send_changes(self) -> None:
         """Send our root-cause alerts to the other members if they have changed and we lead."""
@@ -75,7 +89,10 @@ class SharedAlerts:
 
     def receive(self, peer: str, alerts: LeaderAlerts | LeaderAlertsWithFacts) -> None:
         """Store the alerts of ``peer``, to be shown while it is the leader."""
-        self._received = (peer, _from_message(alerts))
+        received = _from_message(alerts)
+        if _names(self._received[1].values()) - _names(received.values()):
+            self._name_dropped.set()
+        self._received = (peer, received)
         self._received_predate_term = False
 
     def on_new_leader(self, previous: str) -> None:
@@ -103,6 +120,11 @@ class SharedAlerts:
         """Return whether the alert came from a leader that has only just been replaced or lost."""
         at, keys = self._left_by_leader
         return (kind, subject) in keys and self._node.clock.now().mono - at < _LEADER_CHANGE_S
+
+
+def _names(alerts: Iterable[StatusAlert | AlertText]) -> set[str]:
+    """Return the names that the warnings and critical alerts list."""
+    return {name for a in alerts if a.facts and a.severity != "info" for name in a.facts.names}
 
 
 def _to_message(

@@ -176,6 +176,26 @@ async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
         assert (new.facts["outage", "x"], old.facts["outage", "x"]) == (facts, None)
 
 
+async def test_follower_drops_a_name_from_an_outage_as_soon_as_the_leader_does(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    def outage(*names: str) -> list[StatusAlert]:
+        facts = AlertFacts(names=names)
+        return [StatusAlert.new("critical", "outage", "x", " ".join(names), "step", facts)]
+
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        b = made.daemons["b"]
+        a.member.set_alerts(outage("api", "www"))
+        await trio.sleep(POLL_INTERVAL_S + 2.5)
+        assert b.rows == {("outage", "x"): "api www"}
+        a.member.set_alerts(outage("www"))
+        await trio.sleep(0.05)
+        assert b.rows == {("outage", "x"): "www"}
+        a.member.set_alerts(())
+        await trio.sleep(0.05)
+        assert b.rows == {}
+
+
 async def test_forwarded_command_is_served_only_by_its_addressee_while_it_leads(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
