@@ -144,13 +144,13 @@ class DemoMember:
         raise DnslbError(f"{self.name} did not start within {START_S_MAX:g} s")
 
     def _last_log_message(self) -> str:
-        lines = self._log.read_text(errors="replace").splitlines() if self._log.exists() else []
-        try:
-            return str(json.loads(lines[-1])["msg"])
-        except (ValueError, KeyError, TypeError):
-            return lines[-1]
-        except IndexError:
-            return "its log is empty"
+        """Return the last fatal error in the log, which warnings may follow."""
+        lines = self._log.read_bytes().splitlines() if self._log.exists() else []
+        fatal = [e["msg"] for e in map(_parse_log_line, lines) if e.get("level") == "critical"]
+        # Configuration errors and tracebacks are plain text, not JSON.
+        plain = [one for one in lines if one and not one.startswith((b"{", b"dnslb: warning:"))]
+        causes = fatal or [line.decode(errors="replace") for line in plain]
+        return str(causes[-1]) if causes else "it logged no fatal error"
 
 
 def _parse_log_line(line: bytes) -> dict[str, Any]:

@@ -1,0 +1,35 @@
+"""The error for a demo member that exits during startup."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.demo.environment import DemoFiles
+from dnslb.cli.demo.members import DemoMember
+from dnslb.errors import DnslbError
+
+
+def entry(level: str, message: str) -> str:
+    return json.dumps({"level": level, "msg": message})
+
+
+@pytest.mark.parametrize(
+    ("lines", "cause"),
+    [
+        (["dnslb: invalid port", "dnslb: warning: short TTL"], "dnslb: invalid port"),
+        ([entry("critical", "port in use"), entry("warning", "short TTL")], "port in use"),
+        ([entry("critical", "port in use"), "x.py:1: RuntimeWarning: unawaited"], "port in use"),
+        (["Traceback:", "MemoryError", entry("warning", "short TTL"), ""], "MemoryError"),
+        ([entry("info", "starting"), entry("warning", "short TTL")], "it logged no fatal error"),
+        ([], "it logged no fatal error"),
+    ],
+)
+async def test_startup_error_quotes_the_cause_instead_of_a_warning(
+    tmp_path: Path, lines: list[str], cause: str
+) -> None:
+    (tmp_path / "fra.log").write_text("".join(f"{line}\n" for line in lines))
+    with pytest.raises(DnslbError, match=f"^fra exited during startup: {cause}$"):
+        await DemoMember(DemoFiles(tmp_path), "fra", 1).wait_ready()
