@@ -372,6 +372,8 @@ class Endpoint(TypedDict):
     """
     asks: NotRequired[str]
     """The page that an auto-detected check requests. Present only for such checks."""
+    omission: NotRequired[str]
+    """Why the address is not selected although it is healthy, as text for the operator."""
     service: NotRequired[str]
     """The service that a ``tcp://`` check speaks, such as ``mysql``.
 
@@ -645,6 +647,7 @@ WATCH_ROW = (
     "history_from",
     "history",
     "settles_at",
+    "omission",
 )
 """The field names of a `WatchRow`, in order.
 

@@ -270,6 +270,8 @@ def endpoint_message(lb: str, view: EndpointView, votes: VoteLookup) -> messages
     }
     if view.asks:
         message["asks"] = view.asks
+    if view.omission:
+        message["omission"] = view.omission
     return message
 
 
@@ -652,6 +654,7 @@ def watch_row(view: EndpointView, votes: VoteLookup) -> messages.WatchRow:
         view.endpoint.site or None,
         *votes.recent.levels(view.monitor_index).run,
         time_or_none(view.settles_wall),
+        view.omission,
     ]
 
 

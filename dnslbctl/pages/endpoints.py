@@ -51,7 +51,7 @@ def endpoints_page(
 
     With `mixed`, the endpoints are not grouped, and each row names its load balancer instead. If
     `endpoints` has been filtered, pass the full list as `unfiltered`; it is needed to tell which
-    endpoints are standbys. `why_unread` explains unknown DNS records, if the cause is known.
+    priority is active. `why_unread` explains unknown DNS records, if the cause is known.
     `changes` shows which endpoints are about to be published.
     """
     if not endpoints:
@@ -147,10 +147,7 @@ def _reason(
     why_unread: str,
     pending: Collection[tuple[str, str]],
 ) -> str:
-    """Explain an endpoint's state, or return "" if it is healthy and published.
-
-    The daemon's reason only covers health, so it cannot explain a healthy endpoint outside DNS.
-    """
+    """Explain an endpoint's state, or return "" if it is healthy and published."""
     is_healthy = (endpoint["state"], endpoint["counts_as"]) == ("up", "living")
     if endpoint["override"] or not is_healthy:
         return endpoint["reason"]
@@ -161,9 +158,9 @@ def _reason(
     lb, priority = endpoint["lb"], endpoint["priority"]
     if (lb, endpoint["address"]) in pending:
         return "up; the DNS update that adds it is pending"
-    if active.get(lb, priority) < priority:
-        return f"standby (priority {priority}); priority {active[lb]} is active"
-    return f"up but not published; see dnslbctl why {lb}"
+    if (omission := endpoint.get("omission")) and active.get(lb, priority) < priority:
+        return f"{omission}; priority {active[lb]} is active"
+    return omission or f"up but not published; see dnslbctl why {lb}"
 
 
 def dns_differs_from_health(counts_as: str, *, published: bool) -> bool:

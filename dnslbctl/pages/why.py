@@ -237,14 +237,14 @@ def _healthy_rows(
     at, served, name_of = why["at"], why.get("answered"), namer(why["endpoints"])
     for endpoint in endpoints:
         mark, tone = STATES["up"]
-        absent = "not in DNS yet" if endpoint["address"] in why["desired"] else "standby"
+        absent = "not in DNS yet" if endpoint["address"] in why["desired"] else "not in DNS"
         votes = endpoint["votes"]
         rtts = [format_round_trip(vote) for vote in votes.values()]
         reports = [f"{agent}: {v['message']}" for agent, v in votes.items() if v["message"]]
         yield (
             (name_of(endpoint), "bold"),
             (f"{terminal.mark(mark)} up for {since(endpoint['since'], at)}", tone),
-            _dns_presence(endpoint, served) or absent,
+            _dns_presence(endpoint, served) or endpoint.get("omission", absent),
             summarize_votes(endpoint),
             ("".join(rtts), "dim"),
             "; ".join(map(sanitize, reports[:3])),

@@ -17,6 +17,7 @@ from dnslbctl.state.endpoint_filters import urgency_rank
 from dnslbctl.state.quorum import failure_tolerance, voters_of
 from dnslbctl.text.display_terms import OVERRIDE_LABELS
 from dnslbctl.text.failover_times import failover_times_s
+from dnslbctl.text.output import sanitize
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -50,6 +51,7 @@ class EndpointRow(NamedTuple):
     history_from: int = 0
     history: str = "?"
     settles_at: str | None = None
+    omission: str = ""
 
     @property
     def id(self) -> str:
@@ -353,8 +355,7 @@ class ViewModel:
             return "DNS state unknown"
         if row.published:
             return "in DNS"
-        is_standby = row.counts_as == "living" and row.address not in self.lbs[lb].head["desired"]
-        return "standby, not in DNS" if is_standby and row.priority else "not in DNS"
+        return f"{sanitize(row.omission)}, not in DNS" if row.omission else "not in DNS"
 
     def held_change(self, id_: str) -> messages.Change | None:
         return next((c for c in self.changes if c["id"] == id_ and c["state"] == "held"), None)

@@ -118,6 +118,7 @@ class EndpointSnapshot:
             address.settles_wall,
             client_url(request) if is_detected else "",
             tuple([self._indexes[p] for p in positions if p != position]),
+            address.omission,
         )
 
     def _describe(

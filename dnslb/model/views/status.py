@@ -170,6 +170,8 @@ class EndpointView(NamedTuple):
     """For an auto-detected check, the URL that it requests, written as a client would enter it."""
     others: tuple[int, ...] = ()
     """For an auto-detected check, the indexes of the address's other monitors."""
+    omission: str = ""
+    """Why the address is not selected although it is healthy; otherwise ""."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -225,6 +225,8 @@ def test_healthy_endpoint_outside_dns_shows_the_real_reason(primary: Any, reason
     first = ep("tcp://192.0.2.1:80", primary, published=True)
     rows = endpoints(make_status(lb("www.example.org", first, ep("tcp://192.0.2.2:80"))))
     rows[1].update(priority=1, published=False)
+    if primary == "up":
+        rows[1]["omission"] = "standby (priority 1)"
     pipe = Terminal(width=None, colour=False, unicode=True)
     assert endpoints_page(rows, AT, pipe)[-1].endswith(reason)
     assert endpoints_page(rows[1:], AT, pipe, unfiltered=rows)[-1].endswith(reason)
