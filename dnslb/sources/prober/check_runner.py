@@ -409,6 +409,9 @@ class _TaskCheck(Generic[K]):
         servers: ServerStates,
     ) -> None:
         with self._scope:
+            if redirected_to is not None and (redirected_to.secure or not trust.is_prepared):
+                with self._being_delayed():
+                    await trust.ensure_loaded()
             result = await self._check(
                 CheckContext(trust, names, self, redirected_to, servers, progress=self._progress)
             )

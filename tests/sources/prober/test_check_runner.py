@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import os
 import select
+import ssl
+import threading
 from collections.abc import AsyncIterator
 
 import pytest
@@ -16,7 +18,14 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.result import ALWAYS_HEALTHY, SUCCESS, CheckResult, RunningCheck, failed
+from dnslb.sources.prober.result import (
+    ALWAYS_HEALTHY,
+    SUCCESS,
+    CheckResult,
+    RunningCheck,
+    failed,
+    not_checked,
+)
 from tests.patience import PATIENCE_S
 from tests.reasons import outcome
 from tests.sources.prober import endpoints
@@ -106,6 +115,32 @@ async def test_checks_that_are_redirected_wake_their_collector() -> None:
         await woken(checker, waker)
         assert checker.collect() == [("a", failed("stopped after 10 redirects"))]
         assert checker.collect() == []
+
+
+async def test_redirects_to_https_load_the_cas_in_a_thread_until_that_succeeds(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    unreadable = not_checked("too many open files")
+    threads: list[threading.Thread] = []
+
+    def build(_: TrustStore) -> ssl.SSLContext | CheckResult:
+        threads.append(threading.current_thread())
+        return unreadable if len(threads) == 1 else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+
+    monkeypatch.setattr(TrustStore, "_build", build)
+    with endpoints.refusing() as closed:
+        redirect = REDIRECT.replace(b"/again", b"https://127.0.0.1:%d/" % closed)
+        serving = endpoints.serving(endpoints.answering(redirect))
+        async with serving as port, checking() as (checker, waker):
+            for expected in (None, False, False):
+                waker.woken = trio.Event()
+                checker.start("a", monitor("http", port))
+                await woken(checker, waker)
+                ((_, result),) = checker.collect()
+                assert result is not None
+                assert result.healthy is expected
+    assert len(threads) == 2
+    assert threading.current_thread() not in threads
 
 
 async def woken(checker: CheckRunner[str], waker: Waker) -> None:

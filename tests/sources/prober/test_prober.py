@@ -342,7 +342,7 @@ async def test_certificates_are_read_when_https_is_in_the_list(
         prepared.append(len(probing.starts))
 
     monkeypatch.setattr(TrustStore, "prepare", prepare)
-    probing = ProberHarness(tcp(1))
+    probing = ProberHarness(tcp(1), Monitor("http", "192.0.2.1", 80))
     async with probing.probed():
         await trio.sleep(1)
         assert prepared == []

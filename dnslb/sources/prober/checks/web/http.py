@@ -263,6 +263,19 @@ class TrustStore:
         self.expiring: dict[Monitor, float] = {}
         self.expiring_clients: dict[Monitor, ClientIdentity] = {}
         self._identities = WeakKeyDictionary[ssl.SSLContext, ClientIdentity]()
+        self._loading = trio.Lock()
+
+    @property
+    def is_prepared(self) -> bool:
+        """Whether the CA certificates have been read, successfully or not."""
+        return self._context is not None
+
+    async def ensure_loaded(self) -> None:
+        """Load the CA certificates, unless that has already succeeded."""
+        if not isinstance(self._context, ssl.SSLContext):
+            async with self._loading:
+                if not isinstance(self._context, ssl.SSLContext):
+                    self._context = await trio.to_thread.run_sync(self._build)
 
     async def prepare(self) -> None:
         """Load or reload the CA certificates, in a thread because it takes about 20 ms."""
@@ -585,6 +598,8 @@ async def send_request(
     monitor: Monitor, hop: RequestTarget, trust: TrustStore, services: CheckServices | None
 ) -> CheckResponse:
     """Send one HTTP request and return its response. Raises `CheckFailed`."""
+    if hop.secure and not trust.is_prepared:
+        await trust.ensure_loaded()
     # Get the TLS context first: without CA certificates the check is inconclusive anyway.
     context = trust.context_for(monitor) if hop.secure else None
     if services is not None:
