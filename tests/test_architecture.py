@@ -331,6 +331,11 @@ def test_daemon_loads_yaml_only_for_a_targets_file() -> None:
     assert "yaml" not in modules_loaded_by("-c", "import dnslb.config.load, dnslb.daemon.process")
 
 
+def test_raft_member_does_not_load_statistics() -> None:
+    imports = "import dnslb.daemon.process, dnslb.daemon.coordinators.raft"
+    assert "statistics" not in modules_loaded_by("-c", imports)
+
+
 def test_kubernetes_package_is_not_imported_until_connecting() -> None:
     """It takes a fifth of a second, so even a daemon of this mode imports it in a thread."""
     electors = ("singleton", "raft.elector", "kubernetes.client")

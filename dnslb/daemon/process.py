@@ -24,7 +24,11 @@ from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader, supervisor_status
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
-from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit, return_freed_memory
+from dnslb.net.system.fd_limit_and_malloc import (
+    raise_descriptor_limit,
+    return_freed_memory,
+    trim_heap,
+)
 from dnslb.net.system.file_io_timeouts import BackgroundCall
 from dnslb.net.system.log_queue import drain_stderr
 from dnslb.net.system.sdnotify import SystemdNotifier
@@ -119,6 +123,7 @@ async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None
     # would block the event loop for 30 ms with a large configuration.
     gc.collect()
     gc.freeze()
+    trim_heap()
     config = instance.config
     lbs = f"{config.names_text}, provider {config.provider_text or 'none'}"
     log.info(

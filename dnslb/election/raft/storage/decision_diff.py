@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from statistics import median_low
 from typing import Any, TypeVar
 
 from msgspec import Struct
@@ -218,7 +217,8 @@ def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
     ]
     if old.window and new.window:
         increases.append(new.window.age_s - old.window.age_s)
-    return median_low(increases) if increases else 0.0
+    # The low median. Importing `statistics` for it would take 0.3 MB.
+    return sorted(increases)[(len(increases) - 1) // 2] if increases else 0.0
 
 
 def _order_zone_locations(locations: Mapping[str, str]) -> dict[str, str]:
