@@ -24,7 +24,7 @@ class Clock:
 
     def now(self) -> Now:
         """Return the current time on all three clocks, in seconds."""
-        return Now(mono=mono_s(), boot=boot_s(), wall=wall_s())
+        return Now(mono_s(), boot_s(), wall_s())
 
 
 class FakeClock(Clock):
@@ -55,10 +55,8 @@ class FakeClock(Clock):
         self._wall_offset += seconds
 
 
-def mono_s() -> float:
-    """Return trio's monotonic time in seconds. Works only inside a trio run."""
-    return trio.current_time()
-
+mono_s = trio.current_time
+"""Return trio's monotonic time in seconds. Works only inside a trio run."""
 
 _TICK_STRETCH = 1 + 1 / 256
 """Ticks are slightly further apart than their period, so that a task that waits for N seconds to

@@ -118,17 +118,18 @@ class RaftElector:
 
     def _lease(self) -> Lease | None:
         """Return the current lease, and schedule a wake-up for when it starts or expires."""
-        member, now = self._member, self._node.clock.now()
+        member = self._member
         span = member.lease()
-        due_boot = math.inf
+        due_mono = math.inf
         lease = None
         if span is not None and member.term != self._resigned_term:
+            now = self._node.clock.now()
             if span.holds(now.boot):
                 lease = Lease(member.id, self._token(member), span.ends_at)
-                due_boot = span.ends_at
+                due_mono = now.mono + (span.ends_at - now.boot)
             elif now.boot < span.begins_at:
-                due_boot = span.begins_at
-        move_deadline(self._sleep_scope, min(now.mono + (due_boot - now.boot), self._step_down_at))
+                due_mono = now.mono + (span.begins_at - now.boot)
+        move_deadline(self._sleep_scope, min(due_mono, self._step_down_at))
         return lease
 
     def _token(self, member: RaftMember) -> FencingToken:

@@ -257,7 +257,7 @@ def check_type_of(monitor: Monitor) -> CheckType:
     """Return the implementation of a monitor's check."""
     if monitor.cname is not None:
         return _CNAME_TARGET_CHECKS[monitor.kind]
-    if monitor.has_script and monitor.protocol == "tcp":
+    if monitor.protocol == "tcp" and monitor.has_script:
         return _SCRIPTED_TCP
     return (_PROXIED if monitor.proxy_protocol else CHECK_TYPES)[monitor.kind]
 

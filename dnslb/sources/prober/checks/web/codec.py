@@ -52,6 +52,7 @@ _STATUS_LINE = re.compile(
     rb"HTTP/(?:1\.[01]|[23](?:\.0)?) +([1-9][0-9]{2})(?![0-9])", re.IGNORECASE
 )
 _ORIGIN_HEADER_BYTES_MAX = 2048
+_LINE_FEED = ord("\n")
 _PREFIX = b"HTTP/"
 _CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,8}")
 _HEADERS_TOO_LONG = failed(f"the response headers exceed {HEAD_BYTES_MAX} bytes")
@@ -257,7 +258,7 @@ class CheckExchange:
 
     def _says_close(self, response: CheckResponse) -> bool:
         connection_header = self._arrived_headers().get(b"connection", b"")
-        options = {option.strip().lower() for option in connection_header.split(b",")}
+        options = {*map(bytes.strip, connection_header.lower().split(b","))}
         return b"close" in options or (response.is_http_1_0 and b"keep-alive" not in options)
 
     def _arrived_headers(self) -> dict[bytes, bytes]:
@@ -362,8 +363,10 @@ class CheckExchange:
             self._is_truncated = True
         end, after = blank.span() if blank else (buffer.rfind(b"\n") + 1, len(buffer))
         for name, value in _HEADER.findall(b"\n" + buffer[:end]):
-            if not headers.get(name.lower()):
-                headers[name.lower()] = b" ".join(map(bytes.strip, value.split(b"\n"))).strip()
+            if not headers.get(key := name.lower()):
+                is_folded = _LINE_FEED in value
+                line = b" ".join(map(bytes.strip, value.split(b"\n"))) if is_folded else value
+                headers[key] = line.strip()
         head = bytes(buffer[:after])
         del buffer[:after]
         return head
